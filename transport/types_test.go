@@ -76,7 +76,7 @@ func TestRequestsArriveAsTheyWereSent(t *testing.T) {
 		{Op: transport.Set, Group: "g", Key: "k", Value: make([]byte, 1<<16), Peer: true, Version: 7, Stale: true, Life: strings.Repeat("L", 64)},
 		{Op: transport.Get, Group: "g", Key: "k", Peer: true, CachedOnly: true, Stale: true},
 		{Op: transport.Set, Group: "g", Key: "k", Value: []byte("v"), Peer: true, Version: 7, Change: &transport.Change{Expires: 1}},
-		{Op: transport.Set, Group: "g", Key: "k", Value: []byte("v"), Peer: true, Change: &transport.Change{Expires: 1, CAS: math.MaxUint64}},
+		{Op: transport.Set, Group: "g", Key: "k", Value: []byte("v"), Peer: true, Change: &transport.Change{Expires: 1}},
 		{Op: transport.Remove, Group: "g", Key: "k"},
 		{Op: transport.Remove, Group: "g", Key: "k", Peer: true},
 		{Op: transport.Remove, Group: "g", Key: "k", Peer: true, Version: 7},

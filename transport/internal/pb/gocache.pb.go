@@ -38,15 +38,15 @@ const (
 	UpdateOp_TOUCH     UpdateOp = 8
 	UpdateOp_DELETE    UpdateOp = 9
 	// These are for an ORDER only.
-	UpdateOp_ORDER_SET     UpdateOp = 16 // like PUT, but also while a member would lose the flags
-	UpdateOp_ORDER_REMOVE  UpdateOp = 17 // like DELETE, but also of a missing key
-	UpdateOp_ORDER_HOLD    UpdateOp = 18 // holds back the writes of keys that begin with key, until a purge names id
-	UpdateOp_ORDER_RING    UpdateOp = 19 // no release sends it
-	UpdateOp_ORDER_CLOCK   UpdateOp = 20 // asks for nothing but the clock in the reply
-	UpdateOp_ORDER_CONFIRM UpdateOp = 21 // data and the value in the reply are messages of tenure.proto
-	UpdateOp_ORDER_LEND    UpdateOp = 22 // the same for lend.proto
-	UpdateOp_ORDER_BATCH   UpdateOp = 23 // data is a Batch of handoff.proto
-	UpdateOp_ORDER_LOAD    UpdateOp = 24 // data and the value in the reply are described in node/internal/message/load.go
+	UpdateOp_ORDER_SET      UpdateOp = 16 // like PUT, but also while a member would lose the flags
+	UpdateOp_ORDER_REMOVE   UpdateOp = 17 // like DELETE, but also of a missing key
+	UpdateOp_ORDER_HOLD     UpdateOp = 18 // holds back the writes of keys that begin with key, until a purge names id
+	UpdateOp_ORDER_RING     UpdateOp = 19 // no release sends it
+	UpdateOp_ORDER_CLOCK    UpdateOp = 20 // asks for nothing but the clock in the reply
+	UpdateOp_ORDER_QUESTION UpdateOp = 21 // data and the value in the reply are messages of the service that group names
+	UpdateOp_ORDER_LEND     UpdateOp = 22 // data and the value in the reply are messages of lend.proto
+	UpdateOp_ORDER_BATCH    UpdateOp = 23 // data is a Batch of handoff.proto
+	UpdateOp_ORDER_LOAD     UpdateOp = 24 // data and the value in the reply are described in node/internal/message/load.go
 )
 
 // Enum value maps for UpdateOp.
@@ -67,31 +67,31 @@ var (
 		18: "ORDER_HOLD",
 		19: "ORDER_RING",
 		20: "ORDER_CLOCK",
-		21: "ORDER_CONFIRM",
+		21: "ORDER_QUESTION",
 		22: "ORDER_LEND",
 		23: "ORDER_BATCH",
 		24: "ORDER_LOAD",
 	}
 	UpdateOp_value = map[string]int32{
-		"READ":          0,
-		"PUT":           1,
-		"ADD":           2,
-		"REPLACE":       3,
-		"APPEND":        4,
-		"PREPEND":       5,
-		"INCREMENT":     6,
-		"DECREMENT":     7,
-		"TOUCH":         8,
-		"DELETE":        9,
-		"ORDER_SET":     16,
-		"ORDER_REMOVE":  17,
-		"ORDER_HOLD":    18,
-		"ORDER_RING":    19,
-		"ORDER_CLOCK":   20,
-		"ORDER_CONFIRM": 21,
-		"ORDER_LEND":    22,
-		"ORDER_BATCH":   23,
-		"ORDER_LOAD":    24,
+		"READ":           0,
+		"PUT":            1,
+		"ADD":            2,
+		"REPLACE":        3,
+		"APPEND":         4,
+		"PREPEND":        5,
+		"INCREMENT":      6,
+		"DECREMENT":      7,
+		"TOUCH":          8,
+		"DELETE":         9,
+		"ORDER_SET":      16,
+		"ORDER_REMOVE":   17,
+		"ORDER_HOLD":     18,
+		"ORDER_RING":     19,
+		"ORDER_CLOCK":    20,
+		"ORDER_QUESTION": 21,
+		"ORDER_LEND":     22,
+		"ORDER_BATCH":    23,
+		"ORDER_LOAD":     24,
 	}
 )
 
@@ -740,7 +740,6 @@ type Request struct {
 	WaitedUs      uint64                 `protobuf:"varint,22,opt,name=waited_us,json=waitedUs,proto3" json:"waited_us,omitempty"`          // of a member's GET or GET_MANY: for how long its caller has waited already
 	Hint          uint32                 `protobuf:"varint,23,opt,name=hint,proto3" json:"hint,omitempty"`                                  // of a member's GET or GET_MANY: advice for the loader, up to 255
 	Expires       uint64                 `protobuf:"fixed64,24,opt,name=expires,proto3" json:"expires,omitempty"`                           // of a member's SET: the receiver's clock, 30 s after the sender checked the value
-	Ring          uint64                 `protobuf:"fixed64,25,opt,name=ring,proto3" json:"ring,omitempty"`                                 // of a member's SET: the fingerprint of the ring by which the sender gives up the entry
 	View          uint64                 `protobuf:"fixed64,26,opt,name=view,proto3" json:"view,omitempty"`                                 // of a member's request: the tag of its view
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -940,13 +939,6 @@ func (x *Request) GetHint() uint32 {
 func (x *Request) GetExpires() uint64 {
 	if x != nil {
 		return x.Expires
-	}
-	return 0
-}
-
-func (x *Request) GetRing() uint64 {
-	if x != nil {
-		return x.Ring
 	}
 	return 0
 }
@@ -1210,7 +1202,7 @@ const file_gocache_proto_rawDesc = "" +
 	"\bno_store\x18\x12 \x01(\bR\anoStore\x12\x12\n" +
 	"\x04life\x18\x13 \x01(\fR\x04life\x12\x18\n" +
 	"\aprivate\x18\x14 \x01(\bR\aprivate\x12\x1e\n" +
-	"\vload_age_us\x18\x15 \x01(\x04R\tloadAgeUs\"\xf9\x04\n" +
+	"\vload_age_us\x18\x15 \x01(\x04R\tloadAgeUs\"\xeb\x04\n" +
 	"\aRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x0e\n" +
 	"\x02op\x18\x02 \x01(\rR\x02op\x12\x14\n" +
@@ -1240,9 +1232,8 @@ const file_gocache_proto_rawDesc = "" +
 	"\twaited_us\x18\x16 \x01(\x04R\bwaitedUs\x12\x12\n" +
 	"\x04hint\x18\x17 \x01(\rR\x04hint\x12\x18\n" +
 	"\aexpires\x18\x18 \x01(\x06R\aexpires\x12\x12\n" +
-	"\x04ring\x18\x19 \x01(\x06R\x04ring\x12\x12\n" +
 	"\x04view\x18\x1a \x01(\x06R\x04viewB\r\n" +
-	"\v_part_bytes\"\xf9\x01\n" +
+	"\v_part_bytesJ\x04\b\x19\x10\x1a\"\xf9\x01\n" +
 	"\x06Update\x12\x0e\n" +
 	"\x02op\x18\x01 \x01(\rR\x02op\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x06R\x02id\x12\x14\n" +
@@ -1259,7 +1250,7 @@ const file_gocache_proto_rawDesc = "" +
 	"\x06Signal\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\"\x19\n" +
 	"\x05Proof\x12\x10\n" +
-	"\x03mac\x18\x01 \x01(\fR\x03mac*\x97\x02\n" +
+	"\x03mac\x18\x01 \x01(\fR\x03mac*\x98\x02\n" +
 	"\bUpdateOp\x12\b\n" +
 	"\x04READ\x10\x00\x12\a\n" +
 	"\x03PUT\x10\x01\x12\a\n" +
@@ -1279,8 +1270,8 @@ const file_gocache_proto_rawDesc = "" +
 	"ORDER_HOLD\x10\x12\x12\x0e\n" +
 	"\n" +
 	"ORDER_RING\x10\x13\x12\x0f\n" +
-	"\vORDER_CLOCK\x10\x14\x12\x11\n" +
-	"\rORDER_CONFIRM\x10\x15\x12\x0e\n" +
+	"\vORDER_CLOCK\x10\x14\x12\x12\n" +
+	"\x0eORDER_QUESTION\x10\x15\x12\x0e\n" +
 	"\n" +
 	"ORDER_LEND\x10\x16\x12\x0f\n" +
 	"\vORDER_BATCH\x10\x17\x12\x0e\n" +

@@ -27,26 +27,20 @@ type Change struct {
 	Repeated bool
 }
 
-// setChange has the fields of a Change that a member's Set carries.
-type setChange struct {
-	expires uint64
-	ring    uint64 // Change.CAS
-}
-
-// setChangeOf returns the zero value if r is no Set, or has no Change.
-func setChangeOf(r *Request) setChange {
+// expiresOfSet returns the only field of a Change that a member's Set carries, or 0.
+func expiresOfSet(r *Request) uint64 {
 	if r.Op != Set || r.Change == nil {
-		return setChange{}
+		return 0
 	}
-	return setChange{expires: r.Change.Expires, ring: r.Change.CAS}
+	return r.Change.Expires
 }
 
-// toChange returns nil for the zero value.
-func (c setChange) toChange() *Change {
-	if c == (setChange{}) {
+// changeOfSet is the inverse of expiresOfSet.
+func changeOfSet(expires uint64) *Change {
+	if expires == 0 {
 		return nil
 	}
-	return &Change{Expires: c.expires, CAS: c.ring}
+	return &Change{Expires: expires}
 }
 
 // The fields of the message Update.

@@ -38,15 +38,13 @@
 //   - The operations of updates, ORDER_SET and ORDER_REMOVE ask for a write.
 //   - ORDER_CLOCK asks for nothing but the field clock, which each reply to a write has as well.
 //   - ORDER_HOLD holds back the writes of keys with a prefix. The hold ends after 5 s, or when the
-//     removal of these keys arrives with the hold's id in the field sent. The field cas is the
-//     fingerprint of the sender's ring.
-//   - ORDER_CONFIRM for the group %00tenure asks for a confirmation and the journals. The field
-//     data and the reply's value are a Message of package tenure. The key is the sender's name,
-//     and expires is its clock.
-//   - ORDER_CONFIRM for the group %00snapshot asks for the members and writes since a process
-//     stopped, before its snapshot is restored. The field data is a Question of snapshot.proto, of
-//     at most 1 MiB, and the reply's value is an Answer. With a Meeting, it asks for the journals
-//     of processes that the sender has never met, and tells of changed origins.
+//     removal of these keys arrives with the hold's id in the field sent.
+//   - ORDER_QUESTION for the group %00view carries votes and lease rounds. The field data and the
+//     reply's value are messages of package view. The key is the cluster's label.
+//   - ORDER_QUESTION for the group %00snapshot asks whether a snapshot may be restored. The field
+//     data and the reply's value are messages of snapshot.proto.
+//   - ORDER_QUESTION for the group %00mail carries a message between packages that are built on a
+//     node. The key is its address.
 //   - ORDER_LEND for the group %00lend carries a revocation or a lease. The field data and the
 //     reply's value are a Message of package nearcache.
 //   - ORDER_LOAD for the group %00load asks a member to call its loader for one whose origin fails.
@@ -69,9 +67,9 @@
 //
 // # Copies
 //
-// Members that gossip lend each other values. A GET with Gocache-Sender and Gocache-Wants asks for
-// a loan, and a reply with Gocache-Loan grants it. In a POST, each item has a loan of its own.
-// ORDER_LEND has three kinds:
+// Members lend each other values. A GET with Gocache-Sender and Gocache-Wants asks for a loan, and
+// a reply with Gocache-Loan grants it. In a POST, each item has a loan of its own. ORDER_LEND has
+// three kinds:
 //   - REVOKE comes from the owner. The borrower drops these copies, keeps fetches that are under
 //     way from storing them, and then replies. If a key has a next_value, the borrower may keep
 //     that in place of its copy.
@@ -85,8 +83,7 @@
 // Gocache-Wants. An order with Gocache-Wants asks for a loan of the new value, which the field loan
 // in the reply grants.
 //
-// A lease is for the process in Gocache-Sender, or in the field from of a RENEW. It lasts half of
-// the term_ms in the owner's gossip.
+// A lease is for the process in Gocache-Sender, or in the field from of a RENEW.
 //
 // An owner has an epoch for each borrower. A higher epoch revokes all copies, and a message with a
 // lower one does not count.
@@ -120,46 +117,38 @@
 // gossips it as protocol (meta.proto), and sends it in Gocache-Wire in the reply that upgrades a
 // connection. That field is absent for version 1. Send no request to a member with another version.
 //
-// # Static lists
-//
-// Members of a static list lend no copies. Send each write to all of them.
-//
 // # Fields of all requests
 //
 //   - "Gocache-Hop: 1" says that the sender is a member. The receiver answers a Get from its
-//     store or by a load. It forwards a Get only as a relay, or in a group without an origin to a
-//     joining member that has just taken over the key.
+//     store or by a load. It forwards a Get only as a relay.
 //   - Gocache-Member names the member that the request is for, escaped as in a path. Other members
 //     reply with a 401.
 //   - Gocache-Process is the number that this run of the member has in gossip. Other runs reply
 //     with a 401.
+//   - Gocache-View is the tag of the sender's view. A propagated write, a handoff or a peek that
+//     has it is refused in any other view.
 //   - Gocache-Timeout is in milliseconds, rounded up, and at most an hour. A PUT, an update, and a
 //     DELETE in a group without an origin are still answered only when they have ended.
 //
 // # Fields of writes
 //
 //   - Gocache-Version is the write's version.
-//   - Gocache-Sent is the version again in a write of one key, and absent if an entry is handed
-//     over. In a removal of many keys, it is the id of the hold that ends.
+//   - Gocache-Sent is, in a removal of many keys, the id of the hold that ends.
 //
 // A PUT can also have these:
 //   - Gocache-Flags has the flags of the value, unless they are 0.
 //   - Gocache-Touched says how far the version is above the value's cas number, if it is.
-//   - "Cache-Control: only-if-cached" tells the receiver to keep the value only if it holds the key
-//     by its own ring. Otherwise it forgets the key.
+//   - "Cache-Control: only-if-cached" marks a handoff, as opposed to a propagated write.
 //   - "Cache-Control: gocache-life=HEX" is the life of a value that expires. It replaces
 //     Gocache-Ttl and the flags.
 //   - "Cache-Control: gocache-expires=N" is a reading of the receiver's clock, 30 s after the
 //     sender last checked the value. The receiver answers "conflict" if it cannot rule out a write
 //     since that check.
-//   - "Cache-Control: gocache-ring=N" is the fingerprint of the ring by which the sender gives up
-//     the entry. A receiver with another ring passes the entry on to the key's other holders.
 //   - "Gocache-Ttl: stale" says that only the life tells how long the value lives.
 //
 // # Fields of reads and orders
 //
 //   - Gocache-Sent is the sender's clock, as a version. It orders the sender's loans and writes.
-//   - Gocache-View is the tag of the sender's view.
 //   - Gocache-Sender is the number of the sender's process. In a read, the receiver answers only as
 //     the key's owner, and otherwise with not-cached. In an order, it says that the sender has
 //     returned its copy.

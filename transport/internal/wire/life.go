@@ -23,7 +23,6 @@ const (
 	lifeDirective    = "gocache-life="
 	staleDirective   = "gocache-stale"
 	expiresDirective = "gocache-expires="
-	ringDirective    = "gocache-ring="
 )
 
 // frameOp returns the number of a request's operation in a frame.
@@ -56,12 +55,8 @@ func SetLife(h http.Header, r *Request) {
 	if validLife(r.Life) != "" {
 		h.Add("Cache-Control", lifeDirective+hex.EncodeToString([]byte(r.Life)))
 	}
-	change := setChangeOf(r)
-	if change.expires != 0 {
-		h.Add("Cache-Control", expiresDirective+strconv.FormatUint(change.expires, 10))
-	}
-	if change.ring != 0 {
-		h.Add("Cache-Control", ringDirective+strconv.FormatUint(change.ring, 10))
+	if expires := expiresOfSet(r); expires != 0 {
+		h.Add("Cache-Control", expiresDirective+strconv.FormatUint(expires, 10))
 	}
 	if r.Stale {
 		h.Set(HeaderTTL, staleTTL)
@@ -78,14 +73,11 @@ func ParseSet(h http.Header, r *Request) (err error) {
 				r.Life = decodeLife(text)
 			}
 		}
-		var change setChange
-		if change.expires, err = parseNumber(h, expiresDirective); err != nil {
+		expires, err := parseNumber(h, expiresDirective)
+		if err != nil {
 			return err
 		}
-		if change.ring, err = parseNumber(h, ringDirective); err != nil {
-			return err
-		}
-		r.Change = change.toChange()
+		r.Change = changeOfSet(expires)
 	}
 	if !r.Stale {
 		r.TTL, err = ParseTTL(h)

@@ -38,7 +38,6 @@ const (
 	requestWaited     = 22<<3 | protofield.Varint
 	requestHint       = 23<<3 | protofield.Varint
 	requestExpires    = 24<<3 | protofield.Fixed64
-	requestRing       = 25<<3 | protofield.Fixed64
 	requestView       = 26<<3 | protofield.Fixed64
 )
 
@@ -91,9 +90,7 @@ func AppendRequest(b []byte, id uint64, r *Request, timeout time.Duration, value
 		if r.Life != "" {
 			b = appendLife(b, requestLife, r.Life)
 		}
-		change := setChangeOf(r)
-		b = protofield.AppendWideFixed(b, requestExpires, change.expires)
-		b = protofield.AppendWideFixed(b, requestRing, change.ring)
+		b = protofield.AppendWideFixed(b, requestExpires, expiresOfSet(r))
 		if r.Part != nil {
 			b = protofield.AppendWideVarint(b, requestPartFrom, protowire.EncodeZigZag(r.Part.From))
 			b = protofield.AppendWideVarint(b, requestPartBytes, uint64(r.Part.Bytes))
@@ -126,7 +123,7 @@ type RequestFrame struct {
 	Sender     uint64
 	Wants      uint64
 	View       uint64
-	change     setChange
+	expires    uint64
 	waited     time.Duration
 	nested     bool
 	hint       uint8
@@ -189,9 +186,7 @@ func (in *RequestFrame) set(f *protofield.Field) {
 	case requestView:
 		in.View = f.Number
 	case requestExpires:
-		in.change.expires = f.Number
-	case requestRing:
-		in.change.ring = f.Number
+		in.expires = f.Number
 	case requestNested:
 		in.nested = f.Number != 0
 	case requestWaited:
@@ -239,7 +234,7 @@ func (in *RequestFrame) ToRequest(at time.Time, group, key string) Request {
 		r.TTL, r.CachedOnly = in.ttl, in.cachedOnly && in.Peer
 		if in.Peer {
 			r.Life, r.Stale = string(validLife(in.life)), in.stale
-			r.Change = in.change.toChange()
+			r.Change = changeOfSet(in.expires)
 		}
 	case Order:
 		if in.Peer {

@@ -71,7 +71,7 @@ type Request struct {
 	Life string
 
 	// Change is what an Update or an Order does. If nil, it reads the key. A member's Set may have
-	// one with only Expires and CAS.
+	// one with only Expires.
 	Change *Change
 
 	// Once keeps a Client from sending the request again if its connection ends. If the request
@@ -88,8 +88,7 @@ type Request struct {
 	EncryptedOnly bool
 
 	// Peer says that the sender is a member. The receiver then answers the request itself, unless
-	// it is asked to relay it. It also forwards writes, once, to members that have just joined, and
-	// in a group without an origin it forwards a Get to a joining member that now owns the key.
+	// it is asked to relay it.
 	Peer bool
 
 	// Groupcache says that the sender runs golang/groupcache. It may wait for a Get of this member
@@ -97,8 +96,7 @@ type Request struct {
 	Groupcache bool
 
 	// CachedOnly asks for what the member holds already. It is for a Get and a GetMany. The code
-	// for a key that the member does not hold is NotCached. A member's Set with it is for one that
-	// does not own the key any more, but may not know that yet: if it knows, it forgets the key.
+	// for a key that the member does not hold is NotCached. In a member's Set, it marks a handoff.
 	CachedOnly bool
 
 	// Stale says in a member's Set that only Life tells how long the value lives. In a member's Get
