@@ -246,9 +246,9 @@ func (c *Cluster) isOwnAddr(addr netip.AddrPort) bool {
 	return addr.Port() == t.Bound().Port() && t.Bound().Addr().IsUnspecified() && isLocalIP(addr.Addr())
 }
 
-// IsAlone reports whether c knows of no other member on the ring. Snapshots may reflect this a
+// isAlone reports whether c knows of no other member on the ring. Snapshots may reflect this a
 // moment later.
-func (c *Cluster) IsAlone() bool {
+func (c *Cluster) isAlone() bool {
 	c.table.mu.Lock()
 	defer c.table.mu.Unlock()
 	return c.table.othersOnRing == 0

@@ -117,6 +117,12 @@ func (c *Cluster) Standing() Standing {
 	return Standing{Known: s.isKnown, Settled: s.isSettled}
 }
 
+// IsAlone calls isAlone.
+func (c *Cluster) IsAlone() bool { return c.isAlone() }
+
+// Patience calls patience.
+func (c *Cluster) Patience() time.Duration { return c.patience() }
+
 // Ask starts a new round of acknowledgements.
 func (c *Cluster) Ask() {
 	c.table.mu.Lock()

@@ -134,3 +134,41 @@ func (f firstContact) isInDoubt() bool {
 func (t *table) hasNoRingLocked() bool {
 	return t.self.Reach == Unreached && !t.leaving && !t.nameTaken && t.othersOnRing == 0
 }
+
+// noteJoined sets hasJoined. To have heard of others is not enough: a member that they cannot reach
+// hears of them too, and then takes them for dead.
+//
+// Nor is it enough to be the first on the ring. Members that have met must all be there before they
+// can form a cluster. If they do not follow, they are at fault.
+func (c *Cluster) noteJoined(s Snapshot) {
+	if c.hasJoined.Load() || s.NameTaken || len(s.Members) < 2 {
+		return
+	}
+	self := c.Self().Name
+	switch {
+	case !slices.ContainsFunc(s.Members, func(m Member) bool { return m.Name == self && m.onRing() }):
+	case slices.ContainsFunc(s.Members, func(m Member) bool { return m.Name != self && m.onRing() }):
+		c.setJoined()
+	default:
+		time.AfterFunc(serveAloneAfter, c.setJoined)
+	}
+}
+
+func (c *Cluster) setJoined() {
+	if c.hasJoined.CompareAndSwap(false, true) {
+		close(c.joined)
+	}
+}
+
+// awaitFollowers waits for the others if this member is the first on the ring.
+func (c *Cluster) awaitFollowers(ctx context.Context) {
+	if c.hasJoined.Load() || !c.table.selfMember().onRing() || len(c.Snapshot().Members) < 2 {
+		return
+	}
+	select {
+	case <-c.joined:
+		c.awaitSettled(ctx)
+	case <-time.After(serveAloneAfter):
+	case <-ctx.Done():
+	}
+}

@@ -1,7 +1,6 @@
 package membership
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -12,10 +11,6 @@ import (
 
 // seedGrace is how long after the first Join a seed may still be starting, or be missing from DNS.
 const seedGrace = 30 * time.Second
-
-// refusalGrace is how long a seed must refuse connections to count as down. A firewall may reject
-// the packets of a new machine or pod until it has learned of it.
-const refusalGrace = 5 * time.Second
 
 // Isolation says why a member is not on the ring of its cluster, and what to do about it.
 type Isolation struct {
@@ -46,7 +41,7 @@ func (c *Cluster) Isolation() (_ Isolation, isolated bool) {
 	if found, ok := c.aloneAtTakenAddr(); ok {
 		return found, true
 	}
-	isAlone := c.IsAlone()
+	isAlone := c.isAlone()
 	if unreached := c.unreached.Load(); unreached != nil && c.table.size() > 1 {
 		found := *unreached
 		found.Critical = isAlone // then it serves standalone beside the others
@@ -57,6 +52,10 @@ func (c *Cluster) Isolation() (_ Isolation, isolated bool) {
 	}
 	return c.addressBook.joinState().isolation()
 }
+
+// IsRejected reports whether the last attempt to join has failed because a seed rejected this
+// member, for example for its key or its label.
+func (c *Cluster) IsRejected() bool { return isRejection(c.addressBook.joinState().err) }
 
 func nameTaken(self, claimant Member) Isolation {
 	remedy := "give each member a unique name, or stop the other member"
@@ -76,30 +75,16 @@ type seedAttempt struct {
 	err        error // nil if another member has answered, or errSelf
 	isResolved bool  // the lookup has found an address
 	hasSelf    bool  // one of the seed's addresses is this member
-
-	// isPartial says that the seed may lead to members that were not tried. Its lookup may be
-	// incomplete, or it may be a load balancer that has chosen this member.
-	isPartial bool
-
-	// If err is errRefused, the seed has refused all attempts since refusedSince, and the last of
-	// them has ended refusedFor after that.
-	refusedSince time.Time
-	refusedFor   time.Duration
 }
 
 // joinState is what a member without others on the ring knows of its attempts to join.
 type joinState struct {
-	firstJoinAt    time.Time
-	hasSeeds       bool       // valid or not
-	isPending      bool       // the first attempt at a seed has not ended, or the last was partial
-	isRefusedNewly bool       // a seed has refused connections for less than refusalGrace
-	err            error      // the most telling error of the seeds, which may be an invalid one
-	answered       bool       // another member has answered at a seed
-	hasMetOther    bool       // another member has answered or rejected any attempt so far
-	isOwnSeed      bool       // so this may be the first member of its cluster
-	wasFirst       bool       // isFirst has been true with the present seeds
-	noCluster      *Isolation // see firstContact; may be nil
-	company        company
+	firstJoinAt time.Time
+	err         error      // the most telling error of the seeds, which may be an invalid one
+	answered    bool       // another member has answered at a seed
+	isOwnSeed   bool       // so this may be the first member of its cluster
+	noCluster   *Isolation // see firstContact; may be nil
+	company     company
 }
 
 // company says what has become of the other members on the ring, if there are none now.
@@ -163,16 +148,8 @@ func seedRemedy(err error) string {
 func (b *addressBook) noteAttempt(s seed, attempt seedAttempt) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.wasFirst = b.joinStateLocked().isFirst()
-	if errors.Is(attempt.err, errRefused) {
-		attempt.refusedSince = cmp.Or(b.attempts[s].refusedSince, time.Now())
-		attempt.refusedFor = time.Since(attempt.refusedSince)
-	}
 	b.attempts[s] = attempt
 	b.isOwnSeed = b.isOwnSeed || attempt.hasSelf
-	if attempt.err == nil || isRejection(attempt.err) || errors.Is(attempt.err, seedfault.ErrMemberHTTP) {
-		b.hasMetOther = true
-	}
 }
 
 // noteContact records why no cluster has formed although a seed has answered, or nil.
@@ -202,20 +179,9 @@ func (b *addressBook) noteCompanyLocked(diff []change) {
 func (b *addressBook) joinState() joinState {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.joinStateLocked()
-}
-
-func (b *addressBook) joinStateLocked() joinState {
-	state := joinState{
-		firstJoinAt: b.firstJoinAt, hasSeeds: len(b.seeds) > 0 || b.invalid != nil, err: b.invalid,
-		isOwnSeed: b.isOwnSeed, wasFirst: b.wasFirst, hasMetOther: b.hasMetOther, noCluster: b.noCluster, company: b.company,
-	}
+	state := joinState{firstJoinAt: b.firstJoinAt, err: b.invalid, isOwnSeed: b.isOwnSeed, noCluster: b.noCluster, company: b.company}
 	for _, s := range b.seeds {
 		attempt, tried := b.attempts[s]
-		state.isPending = state.isPending || !tried || attempt.isPartial
-		if errors.Is(attempt.err, errRefused) && attempt.refusedFor < refusalGrace {
-			state.isRefusedNewly = true
-		}
 		switch {
 		case !tried, errors.Is(attempt.err, errSelf):
 		case attempt.err == nil:

@@ -21,22 +21,11 @@ func TestIsolationEndsWhenSeedResolvesToSelf(t *testing.T) {
 	if !isolated || !strings.Contains(got.Cause, name) || !strings.Contains(got.Remedy, "DNS") {
 		t.Errorf("got %+v, %v", got, isolated)
 	}
-	if err := c.Ready(); err == nil || !strings.Contains(err.Error(), name) {
-		t.Errorf("Ready: %v, want an error that names the seed", err)
-	}
 	publish(t, name, dnsName{ips: []netip.Addr{ipOf(1)}})
 	if err := c.Join(deadline(t), name+":7946"); err != nil {
 		t.Error(err)
 	}
 	if got, isolated := c.Isolation(); isolated {
 		t.Errorf("as its only seed, it is isolated: %+v", got)
-	}
-	if err := c.Ready(); err != nil {
-		t.Errorf("as its only seed, it is not ready: %v", err)
-	}
-	publish(t, name, dnsName{})
-	_ = c.Join(deadline(t), name+":7946")
-	if err := c.Ready(); err != nil {
-		t.Errorf("an outage of DNS makes it unready: %v", err)
 	}
 }

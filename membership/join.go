@@ -56,7 +56,7 @@ func (c *Cluster) Join(ctx context.Context, seeds ...string) error {
 }
 
 // JoinOnce is like [Cluster.Join], but its addresses do not become seeds: they are not tried again,
-// and do not count for [Cluster.Ready]. Each must be an IP address with a port. Use it with your
+// and do not count for [Config.OnSeeds]. Each must be an IP address with a port. Use it with your
 // own discovery, if members get new addresses all the time.
 func (c *Cluster) JoinOnce(ctx context.Context, addrs ...string) error {
 	return callError("join the cluster", c.joinBy(ctx, len(addrs), func(ctx context.Context, i int) error {
@@ -234,21 +234,7 @@ func (c *Cluster) tryAddrs(ctx context.Context, s seed, found seedAddrs) seedAtt
 	if errors.Is(err, errRefused) {
 		err = cmp.Or(found.targetErr, err) // a member may run at the target that is unknown
 	}
-	reachedSelf := errors.Is(err, errSelf)
-	return seedAttempt{
-		err: err, hasSelf: len(others) < len(addrs) || reachedSelf,
-		isPartial: reachedSelf || c.lacksOwnFamily(s, addrs),
-	}
-}
-
-// lacksOwnFamily reports whether a name has no address in this member's IP family. The resolver
-// reports no error if only the query for one family has failed.
-func (c *Cluster) lacksOwnFamily(s seed, addrs []netip.AddrPort) bool {
-	if _, err := netip.ParseAddr(s.host); err == nil {
-		return false
-	}
-	is4 := c.transport.Advertised().Addr().Is4()
-	return !slices.ContainsFunc(addrs, func(a netip.AddrPort) bool { return a.Addr().Is4() == is4 })
+	return seedAttempt{err: err, hasSelf: len(others) < len(addrs) || errors.Is(err, errSelf)}
 }
 
 // joinAddrs is joinSeed for the addresses of a seed, without those of this member.
@@ -277,7 +263,7 @@ func (c *Cluster) otherAddrs(ctx context.Context, addrs []netip.AddrPort) ([]net
 	if advertised == c.transport.Bound() || !slices.Contains(addrs, advertised) {
 		return others, nil
 	}
-	if c.IsAlone() { // the seed may have been down during the last check; the next attempt will know
+	if c.isAlone() { // the seed may have been down during the last check; the next attempt will know
 		c.ownAddr.checkAgainIfSilent()
 	}
 	if len(others) > 0 {

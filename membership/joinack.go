@@ -36,9 +36,9 @@ func (t *table) settled() <-chan struct{} {
 	return t.acks.settled
 }
 
-// Patience returns the minimum time that a member must be unresponsive before the others declare it
+// patience returns the minimum time that a member must be unresponsive before the others declare it
 // dead.
-func (c *Cluster) Patience() time.Duration {
+func (c *Cluster) patience() time.Duration {
 	return time.Duration(c.cfg.Profile.SuspicionMult) * c.cfg.Profile.ProbeInterval
 }
 
@@ -205,7 +205,7 @@ func (a announcement) isDone(unacked []Member) bool {
 	switch {
 	case !taken && a.c.table.mayEnterRing():
 		return false
-	case a.c.IsAlone():
+	case a.c.isAlone():
 		return !open || !a.c.isNewerThan(claimant) || !a.c.isAlive(claimant)
 	}
 	return len(unacked) == 0 || (!taken && a.c.table.standing().isKnown && time.Since(a.startedAt) >= maxUnackedTime)

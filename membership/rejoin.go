@@ -57,9 +57,6 @@ func (c *Cluster) rejoinLoop() {
 		case <-timer.C:
 			c.rejoinOnce()
 			pause = min(pause*3/2, maxRejoinPause)
-			if c.addressBook.joinState().awaitsRefusals() {
-				pause = minRejoinPause
-			}
 			timer.Reset(jitter(pause))
 		}
 	}
@@ -141,8 +138,6 @@ type addressBook struct {
 	invalid     error
 	firstJoinAt time.Time
 	isOwnSeed   bool
-	wasFirst    bool
-	hasMetOther bool
 	noCluster   *Isolation
 	company     company
 }
@@ -179,9 +174,6 @@ func (b *addressBook) addSeeds(seeds []seed, invalid error) error {
 	if len(all) > MaxSeeds {
 		b.invalid = fmt.Errorf("too many seeds: got %d, the limit is %d", len(all), MaxSeeds)
 		return b.invalid
-	}
-	if len(all) > len(b.seeds) || invalid != nil {
-		b.wasFirst = false // a member may be running at a new seed
 	}
 	b.seeds, b.invalid = all, cmp.Or(b.invalid, invalid)
 	signal(b.wake)
