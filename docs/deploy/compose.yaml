@@ -1,4 +1,5 @@
-# Three members that discover each other through the service's DNS name.
+# Three members that discover each other through the service's DNS name. Caching needs a majority of them, so three survive the loss
+# of one.
 #
 #   openssl rand -base64 32 > secret.txt
 #   openssl rand -base64 32 > client-token.txt
@@ -37,7 +38,7 @@ services:
       P2PCACHE_CLUSTER: p2pcache # the default; change it only for a new cluster, because members with different labels cannot join
       P2PCACHE_LISTEN: 0.0.0.0:9999
       P2PCACHE_GOSSIP: 0.0.0.0:7946
-      P2PCACHE_JOIN: cache:7946 # resolves to all members, and is resolved again while one is missing
+      P2PCACHE_JOIN: cache:7946 # resolves to all running members; each is a seed, and a first start needs more than half
       P2PCACHE_GROUP: pages=256MiB,ttl=5m
       P2PCACHE_ORIGIN: http://origin/{key}
       P2PCACHE_SECRET_FILE: /run/secrets/secret

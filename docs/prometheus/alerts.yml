@@ -71,7 +71,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} cannot be scraped'
-          description: The process is down or unresponsive. The other members serve its keys, but the cluster has less capacity.
+          description: The process is down or unresponsive. The other members serve its keys if they are a majority, but the cluster has less capacity.
 
       - alert: P2pcacheClusterDown
         # A deleted cluster looks the same. The alert ends an hour after the last target has gone.
@@ -102,7 +102,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: Members disagree about the ring
-          description: Gossip is blocked between some members (split brain). Check their logs for rejected gossip, and the gossip port for both UDP and TCP. Meanwhile, keys are loaded more than once.
+          description: Some members are cut off from the others. If none of them reports a lost quorum, there are two clusters (split brain), and reads may be stale. Check the network, the seeds, and the logs for rejected gossip.
 
       - record: p2pcache:members:before_crash
         # Kubernetes removes the target of a lost pod, as it does in a scale-in, but only the lost
@@ -148,7 +148,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} has not joined the cluster'
-          description: It misses the cluster's invalidations, and may serve stale values. Run p2pcache members against it for the cause. Check its seeds, secret and cluster label, and the gossip port.
+          description: It reads through and rejects writes, or serves apart from the cluster. Run p2pcache members against it for the cause. Check its seeds, secret and cluster label, and the gossip port.
 
       - alert: P2pcacheReloadFailed
         expr: |
@@ -183,21 +183,13 @@ groups:
           summary: '{{ $labels.instance }} reports tables that have lost their triggers'
           description: Queries of these tables run uncached, which adds load to the database. Run p2pcache members for the tables and the remedy. Look for a migration or a restore that dropped or disabled the triggers.
 
-      - alert: P2pcacheEntriesHidden
-        # A member drops these entries after 5 minutes, so P2pcacheProblem would be too late. The severity is that of the problem.
-        expr: p2pcache_problems{kind="entries-hidden"} > 0
-        for: 1m
-        annotations:
-          summary: '{{ $labels.instance }} hides entries that may have missed writes'
-          description: It drops them unless the members that it waits for respond within 5 minutes. Run p2pcache members for their names.
-
       - alert: P2pcacheProblem
         # Every problem that no other rule covers, including the kinds that programs add. The severity is that of the problem.
         # What remains of the last three kinds is what their rules miss, such as a certificate that is not yet valid, or an
         # origin that fails on too few members for P2pcacheOriginFails.
         expr: |
           p2pcache_problems{
-              kind!~"not-joined|reload-failed|database-lagging|triggers-lost|no-quorum|entries-hidden|unencrypted|gossip-rejected|sql-cache-bypassed|sql-wrong-result"} > 0
+              kind!~"not-joined|reload-failed|database-lagging|triggers-lost|no-quorum|unencrypted|gossip-rejected|sql-cache-bypassed|sql-wrong-result"} > 0
             unless (p2pcache_problems{kind="certificate-expiring"}
               and on (job, cluster, namespace, kubernetes_namespace, app, app_kubernetes_io_name, app_kubernetes_io_instance, instance)
               p2pcache_certificate_expiring == 1)
@@ -254,16 +246,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} has no quorum'
-          description: It sends every Get to the origin and rejects writes. Start the missing members, or repair the network.
-
-      - alert: P2pcacheQuorumTooSmall
-        # A deploy adds members for a while, and a partition then may cause stale reads too.
-        expr: 2 * (p2pcache_min_members > 1) <= p2pcache_members
-        for: 15m
-        labels: {severity: warning}
-        annotations:
-          summary: 'The quorum of {{ $labels.instance }} is not a majority'
-          description: Both sides of a partition could serve. Raise --min-members above half of the members.
+          description: It sends every Get to the origin and rejects writes. Run p2pcache members against it to see whom it waits for. Restart those members, or repair the network. If they are dead for good, run p2pcache members forget NAME.
 
       - alert: P2pcacheCertificateExpiring
         # The member scales the notice to the lifetime, so short-lived certificates raise nothing while they are renewed.

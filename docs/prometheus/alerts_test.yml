@@ -45,7 +45,7 @@ tests:
           - exp_labels: {severity: warning, job: p2pcache, instance: b}
             exp_annotations:
               summary: b cannot be scraped
-              description: The process is down or unresponsive. The other members serve its keys, but the cluster has less capacity.
+              description: The process is down or unresponsive. The other members serve its keys if they are a majority, but the cluster has less capacity.
       - eval_time: 19m
         alertname: P2pcacheRingsDiffer
       - eval_time: 10m
@@ -155,30 +155,18 @@ tests:
               summary: d is refused for lack of encryption
               description: Other members send it no requests. Run p2pcache members, which says why.
   - interval: 1m
-    name: a quorum is lost, or the cluster outgrows it
+    name: a quorum is lost
     input_series:
       - {series: 'p2pcache_quorum_lost{job="p2pcache", instance="a"}', values: '1 0x8 1x30'} # it starts first
-      - {series: 'p2pcache_min_members{job="p2pcache", instance="b"}', values: '2x40'}
-      - {series: 'p2pcache_members{job="p2pcache", instance="b"}', values: '3x20 4x20'}
-      - {series: 'p2pcache_min_members{job="p2pcache", instance="c"}', values: '0x40'}
-      - {series: 'p2pcache_members{job="p2pcache", instance="c"}', values: '4x40'}
     alert_rule_test:
       - {eval_time: 2m, alertname: P2pcacheQuorumLost}
-      - {eval_time: 20m, alertname: P2pcacheQuorumTooSmall}
       - eval_time: 13m
         alertname: P2pcacheQuorumLost
         exp_alerts:
           - exp_labels: {severity: critical, job: p2pcache, instance: a}
             exp_annotations:
               summary: a has no quorum
-              description: It sends every Get to the origin and rejects writes. Start the missing members, or repair the network.
-      - eval_time: 38m
-        alertname: P2pcacheQuorumTooSmall
-        exp_alerts:
-          - exp_labels: {severity: warning, job: p2pcache, instance: b}
-            exp_annotations:
-              summary: The quorum of b is not a majority
-              description: Both sides of a partition could serve. Raise --min-members above half of the members.
+              description: It sends every Get to the origin and rejects writes. Run p2pcache members against it to see whom it waits for. Restart those members, or repair the network. If they are dead for good, run p2pcache members forget NAME.
   - interval: 1m
     name: a certificate expires and the scrape fails, while another is renewed
     input_series:
@@ -247,7 +235,6 @@ tests:
       - {series: 'p2pcache_problems{job="p2pcache", instance="a", kind="database-lagging", severity="critical"}', values: '0x4 1x10 0x10'}
       - {series: 'p2pcache_problems{job="p2pcache", instance="a", kind="triggers-lost", severity="critical"}', values: '0x4 1x10 0x10'}
       - {series: 'p2pcache_problems{job="p2pcache", instance="a", kind="no-quorum", severity="critical"}', values: '1x20'}
-      - {series: 'p2pcache_problems{job="p2pcache", instance="a", kind="entries-hidden", severity="critical"}', values: '0x4 1x10 0x10'}
       - {series: 'p2pcache_problems{job="p2pcache", instance="a", kind="unencrypted", severity="critical"}', values: '1x20'}
       - {series: 'p2pcache_problems{job="p2pcache", instance="a", kind="sql-cache-bypassed", severity="critical"}', values: '1x20'}
       - {series: 'p2pcache_problems{job="p2pcache", instance="a", kind="sql-wrong-result", severity="critical"}', values: '1x20'}
@@ -268,7 +255,7 @@ tests:
           - exp_labels: {severity: critical, job: p2pcache, instance: a}
             exp_annotations:
               summary: 'a has not joined the cluster'
-              description: It misses the cluster's invalidations, and may serve stale values. Run p2pcache members against it for the cause. Check its seeds, secret and cluster label, and the gossip port.
+              description: It reads through and rejects writes, or serves apart from the cluster. Run p2pcache members against it for the cause. Check its seeds, secret and cluster label, and the gossip port.
       - {eval_time: 6m, alertname: P2pcacheReloadFailed}
       - {eval_time: 17m, alertname: P2pcacheReloadFailed}
       - eval_time: 12m
@@ -287,15 +274,6 @@ tests:
             exp_annotations:
               summary: 'a cannot keep up with the changes of a database'
               description: Above MaxLag, Gets that depend on the database fail. Run p2pcache members for the database and the error. Check that PostgreSQL is up, reachable and not overloaded.
-      - {eval_time: 5m, alertname: P2pcacheEntriesHidden}
-      - {eval_time: 17m, alertname: P2pcacheEntriesHidden}
-      - eval_time: 7m
-        alertname: P2pcacheEntriesHidden
-        exp_alerts:
-          - exp_labels: {severity: critical, job: p2pcache, instance: a, kind: entries-hidden}
-            exp_annotations:
-              summary: 'a hides entries that may have missed writes'
-              description: It drops them unless the members that it waits for respond within 5 minutes. Run p2pcache members for their names.
       - {eval_time: 6m, alertname: P2pcacheTriggersLost}
       - {eval_time: 17m, alertname: P2pcacheTriggersLost}
       - eval_time: 12m
@@ -395,7 +373,6 @@ tests:
       - {series: 'p2pcache_writes_total{job="p2pcache", group="g", instance="a"}', values: '0+600x90'}
       - {series: 'p2pcache_write_errors_total{job="p2pcache", group="g", instance="a"}', values: '0x90'}
       - {series: 'p2pcache_lease_waits_total{job="p2pcache", group="g", instance="a"}', values: '0x75 3x15'} # one member died
-      - {series: 'p2pcache_broadcasting{job="p2pcache", instance="a"}', values: '1x90'} # the members are set by hand
       - {series: 'p2pcache_entries_complete{job="p2pcache", instance="a"}', values: '1x75 0x5 1x10'} # a handoff
       - {series: 'p2pcache_snapshot_state{job="p2pcache", instance="a", group="g", state="restored"}', values: '1x90'}
     alert_rule_test:

@@ -1,4 +1,5 @@
-# Evict one member at a time, so that each hands off its entries before the next one stops.
+# Evict one member at a time, so that each hands off its entries before the next one stops. An evicted member gives up its vote, so a
+# drain never costs the majority.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

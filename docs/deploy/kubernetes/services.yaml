@@ -1,5 +1,6 @@
-# The seed: a headless Service that resolves to all members. It includes unready ones, because a member becomes ready by joining,
-# and the first one by finding its own address here.
+# The seed: a headless Service that resolves to all members. It must include unready ones: a member becomes ready by joining, and
+# a cluster is founded by more than half of the addresses here. Survivors without a majority also take an address that is gone from
+# here as evidence that its member is dead.
 apiVersion: v1
 kind: Service
 metadata:

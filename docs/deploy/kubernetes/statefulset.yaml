@@ -8,9 +8,9 @@ kind: StatefulSet
 metadata:
   name: p2pcache
 spec:
-  replicas: 3
+  replicas: 3 # with two, the silent loss of a host stops caching until its pod is replaced
   serviceName: p2pcache-members
-  podManagementPolicy: Parallel # with --min-members, no pod is ready until enough others run
+  podManagementPolicy: Parallel # replaces a pod even while others are not ready, which they may be until it is back
   selector:
     matchLabels:
       app.kubernetes.io/name: p2pcache
@@ -31,7 +31,7 @@ spec:
         fsGroup: 65532
         seccompProfile:
           type: RuntimeDefault
-      topologySpreadConstraints:
+      topologySpreadConstraints: # so that the loss of one host leaves a majority
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: ScheduleAnyway
@@ -98,7 +98,7 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-          readinessProbe: # fails until the member has joined, or seems to be the first
+          readinessProbe: # fails while the member joins, and if it loses its majority and has a group without an origin
             httpGet:
               path: /readyz?strict
               port: http

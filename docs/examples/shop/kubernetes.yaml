@@ -10,7 +10,7 @@ kind: Deployment
 metadata:
   name: shop
 spec:
-  replicas: 3
+  replicas: 3 # with two, the silent loss of a host stops caching until its pod is replaced
   strategy:
     rollingUpdate: # a pod stops only once its replacement has joined
       maxSurge: 1
@@ -35,6 +35,13 @@ spec:
         fsGroup: 65532
         seccompProfile:
           type: RuntimeDefault
+      topologySpreadConstraints: # so that the loss of one host leaves a majority
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: shop
       containers:
         - name: shop
           image: shop:latest # replace with your image
@@ -97,8 +104,8 @@ spec:
             secretName: shop
             defaultMode: 0440
 ---
-# The seed. It also lists the pods that are not ready, because a pod becomes ready by joining, and the first one by finding its
-# own address here.
+# The seed. It must list the pods that are not ready too: a pod becomes ready by joining, and a cluster is founded by more than half
+# of the addresses here.
 apiVersion: v1
 kind: Service
 metadata:
