@@ -30,7 +30,7 @@ func TestAMemberWithoutAQuorumIsReadyAndShowsItsState(t *testing.T) {
 			t.Errorf("PUT gives %v", got)
 		}
 		r := p2p("", "members", "--server", first.listen)
-		if !strings.Contains(r.out, "no-quorum") || !strings.Contains(r.err, "has no quorum of 2 members") {
+		if !strings.Contains(r.out, "no-quorum") || !strings.Contains(r.err, "has 1 of the required 2 members") {
 			t.Errorf("members says %s%s", r.out, r.err)
 		}
 		if stats := first.ask(http.MethodGet, "/debug/stats", "").body; !strings.Contains(stats, `"no_quorum"`) {

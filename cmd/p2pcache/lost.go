@@ -25,9 +25,17 @@ func (s *session) printLost(lost []pages.LostMember) error {
 	return s.printExtraTable("LOST\tHTTP\tAT\tAGO\tREASON", rows)
 }
 
-const forgetHelp = `Remove a member that was replaced from the list of lost members, on all members. If it rejoins and fails again, it is listed again.
+const forgetHelp = `Declare that a lost member is dead for good, on all members. They no longer list it as lost. If it rejoins and fails again, it is
+listed again.
 
-The exit code is 1 if no member lists NAME as lost, or if a member does not respond.
+Members without a majority also stop waiting for NAME. Once all missing members are forgotten, the survivors form a cluster again,
+with gossip or with --peers. "p2pcache members" shows whom they wait for. They drop the entries that may have missed writes.
+
+WARNING: first make sure that NAME is stopped, or its host is off. The members take your word as evidence of its death. If it is only
+cut off and still serves, there are two clusters: reads may be stale, a lock may be taken twice, and one side's writes are lost
+when they meet again.
+
+The exit code is 1 if no member lists NAME as lost or waits for it, or if another member that gossips does not respond.
 
 After a full cluster shutdown, snapshots are restored only once all members are back with their snapshots. If NAME will not come
 back, start all other members and then use --restore to let them restore without it. This can bring back values that were
@@ -39,7 +47,7 @@ sufficient.`
 
 func newForgetCommand() *cobra.Command {
 	restore := false
-	cmd := newClientCommand("forget", "NAME", "Remove a member from the list of lost members", func(ctx context.Context, s *session) error {
+	cmd := newClientCommand("forget", "NAME", "Declare a lost member dead, so that no member lists it or waits for it", func(ctx context.Context, s *session) error {
 		if restore {
 			return restoreWithout(ctx, s)
 		}

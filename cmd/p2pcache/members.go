@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/config"
+	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/sanitize"
 	"github.com/p2pcache/p2pcache/internal/pages"
 	"github.com/p2pcache/p2pcache/internal/setting"
 	"github.com/p2pcache/p2pcache/node"
@@ -19,20 +20,24 @@ import (
 
 const membersHelp = `List the cluster's members, as seen by the one marked "(self)". A second table lists the members that were lost (crashed or
 partitioned) in the last hour, with the time and the reason. A member that left gracefully is not lost. VERSION is "-" for an
-unresponsive member.
+unresponsive member. A member that is "not-in-view" holds no keys: it is joining, or was excluded.
 
 The members' current problems follow, each with its remedy: a failed join or reload, an expiring certificate, a lost quorum, a failing
 origin, a lagging database and more. They do not change the exit code.
 
-A line on standard error reports whether it is safe to stop the next member. It is safe if all members respond, agree on the ring,
-and have every entry on its owner and all its replicas, and none is the only relay of a cut link. Groups with replicas then also survive
-a crash. Further lines name each member whose traffic cannot be encrypted with the secret, and say why.
+Standard error shows the view, which is the numbered list of members that a majority has agreed on. If the member has no majority,
+the line names the members that it waits for. If those are gone for good, see "p2pcache members forget --help".
+
+The next line reports whether it is safe to stop the next member. It is safe if all members respond, agree on the ring, and have
+every entry on its owner and all its replicas, and none is the only relay of a cut link. Groups with replicas then also survive a
+crash. Further lines name each member whose traffic cannot be encrypted with the secret, and say why.
 
 --wait blocks until it is safe, and also waits for a member that is still starting. It exits with 1 after --timeout, which defaults
 to 5m with --wait. A member that has not joined yet sees only itself, so deploy scripts should pass the cluster size in --expect.
 
-With --json, ring_hash is the same on members that agree on the ring, lost lists the lost members, problems lists each problem
-with the members that have it, and safety says whether it is safe to stop a member.`
+With --json, view has the view's number, leader and members, has_lease, and waiting_for. ring_hash is the same on members that agree
+on the ring, lost lists the lost members, problems lists each problem with the members that have it, and safety says whether it is
+safe to stop a member.`
 
 // membersFlags are the flags of members.
 type membersFlags struct {
@@ -95,7 +100,7 @@ func (s *session) listMembers(ctx context.Context, safety func(context.Context) 
 	for i, m := range ring.Members {
 		rows[i] = []string{
 			m.Name, m.HTTPAddr, gossipAddr(m), orDash(m.Zone), strconv.Itoa(m.Weight),
-			state(m, ring.Self, verdict), shortVersion(versions[m.Name]),
+			state(m, ring, verdict), shortVersion(versions[m.Name]),
 		}
 	}
 	if err := s.printTable("NAME\tHTTP\tGOSSIP\tZONE\tWEIGHT\tSTATE\tVERSION", rows); err != nil {
@@ -106,6 +111,10 @@ func (s *session) listMembers(ctx context.Context, safety func(context.Context) 
 	}
 	if verdict != nil {
 		s.printProblems(verdict.ClusterProblems)
+	}
+	fmt.Fprintln(s.cmd.ErrOrStderr())
+	if ring.View != nil {
+		fmt.Fprintln(s.cmd.ErrOrStderr(), sanitize.Line(describeView(ring.Self, ring.View)))
 	}
 	s.printSafety(verdict)
 	return nil
@@ -122,7 +131,7 @@ func gossipAddr(m pages.Member) string {
 }
 
 // state returns the state of a member, and marks the member that was asked. safety may be nil.
-func state(m pages.Member, self string, safety *pages.Safety) string {
+func state(m pages.Member, ring pages.Ring, safety *pages.Safety) string {
 	s := "serving"
 	switch {
 	case m.Unreached:
@@ -133,8 +142,12 @@ func state(m pages.Member, self string, safety *pages.Safety) string {
 		s = "no-quorum"
 	case safety != nil && hasProblem(safety.ClusterProblems, m.Name, node.ProblemNotJoined):
 		s = "not-joined"
+	case ring.View != nil && slices.Contains(ring.View.WaitingFor, m.Name):
+		s = "silent"
+	case ring.View != nil && !slices.Contains(ring.View.Members, m.Name):
+		s = "not-in-view"
 	}
-	if m.Name == self {
+	if m.Name == ring.Self {
 		s += " (self)"
 	}
 	return s

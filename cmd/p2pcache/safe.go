@@ -133,7 +133,6 @@ func (s *session) printSafety(doc *pages.Safety) {
 		lines = append(lines, unencryptedLines(doc.Unencrypted)...)
 		lines = append(lines, unknownProblemsLines(doc.ClusterProblems)...)
 	}
-	fmt.Fprintln(s.cmd.ErrOrStderr())
 	for _, line := range lines {
 		fmt.Fprintln(s.cmd.ErrOrStderr(), sanitize.Line(line))
 	}

@@ -38,12 +38,20 @@ A / in a key is sent to an HTTP origin as %2F, which Apache answers with 404 unl
 it as /, set the origin option "slashes: keep" in the configuration file. There is no SQL origin.
 See "p2pcache help origins" for the rules of each origin, and "p2pcache help memcached" for --memcached.
 
+A majority of the members decides each change of the cluster, so run at least three, on different hosts. A member without a majority
+reads through: it caches nothing, and its writes and its Gets without an origin fail. A member without --join or --peers founds
+a cluster by itself. A first start with seeds needs more than half of them, and each address of a DNS name is a seed.
+
+/readyz succeeds once the member serves clients, also without a majority. /readyz?strict also fails while a new member is joining
+(for at most 20 s, unless a seed rejects it or does not resolve), below --min-members, and on a member that has lost its majority
+and has a group without an origin.
+
 With --secret-file, the traffic between members, and that of commands with the secret, is encrypted with TLS 1.3 and needs no
 certificates. If a proxy blocks HTTP upgrades, nothing is sent, unless you set --encryption off. Only --tls-cert encrypts the
 traffic of clients without the secret. Browsers and Prometheus always reach --admin unencrypted.
 
 When the member is ready, it prints one line to standard output: ready name=NAME listen=HOST:PORT gossip=IP:PORT. A NAME with
-spaces is quoted. If no seed has responded by then, the member serves alone and keeps trying to join. Logs go to standard error.
+spaces is quoted. If no seed has responded by then, the member reads through and keeps trying to join. Logs go to standard error.
 Under systemd with Type=notify, the member also reports readiness, reloads and shutdown through NOTIFY_SOCKET.
 
 If OTEL_EXPORTER_OTLP_ENDPOINT is set, loads are traced with OpenTelemetry, and the trace context is propagated to HTTP origins.

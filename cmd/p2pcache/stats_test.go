@@ -84,15 +84,15 @@ func TestStatsCountsFailedGetsByCauseAndNotAsHits(t *testing.T) {
 	}
 }
 
-func TestStatsSaysWhyAClusterBroadcasts(t *testing.T) {
-	const notice = "\n\nEvery write is broadcast to all members, and near-cache leases are disabled.\n"
-	doc := pages.Cluster{Broadcasting: pages.Broadcasting{Broadcasts: true}}
-	if got := statsOf(t, doc); !strings.Contains(got, notice+"The member list is static") {
+func TestStatsShowsTheViewAndWhatAMinorityWaitsFor(t *testing.T) {
+	doc := pages.Cluster{Self: "a", View: &pages.View{Number: 7, Leader: "b", Members: []string{"a", "b", "c"}, WaitingFor: []string{"b", "c"}}}
+	doc.Problems = make([]pages.ClusterProblem, 2)
+	doc.Problems[0].Kind, doc.Problems[0].Remedy = node.ProblemNoQuorum, "restart them"
+	doc.Problems[1].Kind, doc.Problems[1].Remedy = node.ProblemReloadFailed, "reload"
+	got := statsOf(t, doc)
+	const view = "\n\nView 7 has 3 members, and its leader is b. a has no majority, and is waiting for b, c.\n"
+	if !strings.Contains(got, view) || !strings.HasSuffix(got, "remedy: restart them\n") {
 		t.Errorf("got\n%s", got)
-	}
-	const fields = `"broadcasts":true`
-	if got := statsOf(t, doc, "--json"); !strings.Contains(got, fields) {
-		t.Errorf("no %s in %s", fields, got)
 	}
 }
 

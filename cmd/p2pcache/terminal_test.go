@@ -31,17 +31,18 @@ func controlCharacters(text string) (found string) {
 func hostileNode(t *testing.T) (url string) {
 	member := pages.Member{Name: hostile, HTTPAddr: hostile, GossipAddr: hostile, Zone: hostile}
 	stats := &pages.Stats{Name: hostile, State: hostile, Version: hostile, Groups: []pages.GroupStats{{Name: hostile}, {Name: "notes"}}}
+	view := &pages.View{Number: 1, Leader: hostile, Members: []string{hostile}, WaitingFor: []string{hostile}}
 	asked := int64(0)
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var doc any
 		switch r.URL.Path {
 		case pages.RingPath:
-			doc = pages.Ring{Self: hostile, Members: []pages.Member{member}, Owners: []pages.Member{member}}
+			doc = pages.Ring{Self: hostile, View: view, Members: []pages.Member{member}, Owners: []pages.Member{member}}
 		case pages.ClusterPath:
 			asked++
 			doc = pages.Cluster{
 				Self: hostile, UnixMilli: asked, Members: []pages.MemberStats{{Member: member, Stats: stats, Error: hostile}},
-				Broadcasting: pages.Broadcasting{Broadcasts: true},
+				View: view,
 			}
 		case pages.VersionsPath:
 			doc = map[string]string{hostile: hostile}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/internal/access"
 	"github.com/p2pcache/p2pcache/internal/tlsfault"
+	"github.com/p2pcache/p2pcache/node"
 )
 
 const (
@@ -44,6 +45,14 @@ func (f Forgetting) query() string {
 	return query.Encode()
 }
 
+// concerns reports whether the request has failed if it does not reach m. A static list still has
+// its dead members. Its live ones list no lost members, and tell each other whom they stop waiting
+// for.
+func (f Forgetting) concerns(m node.Member) bool {
+	isStatic := m.GossipAddr == ""
+	return m.Name != f.Name && (f.Restore || !isStatic)
+}
+
 // nothingDone returns the answer of members that have neither listed the member nor waited for it.
 func (f Forgetting) nothingDone() Forgotten {
 	if f.Restore {
@@ -63,8 +72,8 @@ type Forgotten struct {
 	Restoring []string `json:"restoring,omitzero"`
 }
 
-// Forget asks the node at server, a URL or host:port, to take a member off all members' lists of
-// lost ones. keys and config may be nil.
+// Forget asks the node at server, a URL or host:port, to call node.Node.ForgetLost on all members.
+// keys and config may be nil.
 func Forget(ctx context.Context, keys *access.Keys, config *tls.Config, server string, f Forgetting) (Forgotten, error) {
 	if !strings.Contains(server, "://") {
 		server = "http://" + server
@@ -111,6 +120,9 @@ func (c *cluster) serveForget(w http.ResponseWriter, r *http.Request) {
 			docs[i] = forgetHere(n, f)
 		} else {
 			docs[i], err = postForget(ctx, c.pages.cfg.Keys, n.TLS(), c.shown.scheme()+all[i].HTTPAddr+ownForgetPath, f)
+		}
+		if !f.concerns(all[i]) {
+			return nil
 		}
 		return err
 	})

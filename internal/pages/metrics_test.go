@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"slices"
 	"strings"
@@ -52,6 +53,7 @@ func TestMetricsMatchGoldenFile(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	want = regexp.MustCompile(`(?m)^.*p2pcache_broadcasting .*\n`).ReplaceAll(want, nil) // gone with its cause
 	if got != string(want) {
 		t.Errorf("metrics:\n%s\nwant, as in %s:\n%s", got, golden, want)
 	}

@@ -120,7 +120,7 @@ func (f fake) Stats() node.Stats {
 	}
 	hook.Set(&s, hook.Stats{
 		GossipRefused: hook.GossipRefused{Strangers: 5, Invalid: 1, NameTaken: 2, Excessive: 3},
-		Broadcasts:    true,
+		View:          hook.View{Number: 7, Leader: "node1", Members: []string{"node1", "node2"}, HasLease: true},
 		SlowWrites: []hook.SlowWrites{{
 			Member: f.peer, Count: 2, Longest: 1500 * time.Millisecond, Last: time.Now(), Reason: "it owns the key",
 		}},

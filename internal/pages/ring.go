@@ -24,7 +24,10 @@ type Ring struct {
 	// keeps its exact value.
 	RingHash uint64 `json:"ring_hash"`
 
-	// Members are all members that the node knows, including itself.
+	// View is the view that the members have agreed on, as far as the node knows.
+	View *View `json:"view,omitempty"`
+
+	// Members are all members that the node knows, including itself and those outside the view.
 	Members []Member `json:"members"`
 
 	// Lost are the members that died within the last hour and are not back, the latest first. They
@@ -59,7 +62,8 @@ type LostMember struct {
 // them.
 func serveRing(n Node) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		doc := Ring{Self: n.Self().Name, RingHash: n.Stats().RingHash, Members: members(n.Members())}
+		stats := n.Stats()
+		doc := Ring{Self: n.Self().Name, RingHash: stats.RingHash, View: viewOf(stats), Members: members(n.Members())}
 		// A member may be lost between the two calls.
 		doc.Lost = slices.DeleteFunc(lost(n), func(l LostMember) bool {
 			return slices.ContainsFunc(doc.Members, func(m Member) bool { return m.Name == l.Name })

@@ -39,7 +39,7 @@ type Safety struct {
 	// entries over, but a crash loses them.
 	Unreplicated []string `json:"unreplicated,omitempty"`
 
-	// MinMembers is the largest quorum that a member needs. NoQuorum names those without one.
+	// MinMembers is the highest floor that a member has. NoQuorum names those without a quorum.
 	MinMembers int      `json:"min_members,omitempty"`
 	NoQuorum   []string `json:"no_quorum,omitempty"`
 

@@ -109,7 +109,6 @@ async function sourcesAddUp() {
 
 async function showsWrites() {
   await until(() => ['writes', 'writeP50'].every(id => parseFloat(document.getElementById(id).textContent) > 0));
-  await until(() => document.getElementById('broadcasts').hidden);
 }
 
 // showsSQLCaches adds SQL caches to what the node answers, because the command has none.
@@ -149,8 +148,8 @@ async function showsSQLCaches() {
   await until(() => document.getElementById('sql').hidden);
 }
 
-// showsWritesInTrouble adds to what the node answers: a static member list, writes with an
-// unknown outcome, revocations, lease waits, and the misses of a cache of package memo.
+// showsWritesInTrouble adds to what the node answers: writes with an unknown outcome,
+// revocations, lease waits, and the misses of a cache of package memo.
 async function showsWritesInTrouble() {
   await page.evaluate(() => {
     const real = window.fetch;
@@ -163,11 +162,9 @@ async function showsWritesInTrouble() {
         Object.assign(g, {write_errors: g.writes, revocations: 3 * g.writes, lease_waits: g.writes});
         g.misses = {'first-use': 1, 'lost-tag': 2, expiry: 0};
       }
-      return Response.json({...doc, broadcasts: true});
+      return Response.json(doc);
     };
   });
-  await until(() => !document.getElementById('broadcasts').hidden);
-  assert.ok((await text('#broadcasts')).endsWith('a static member list.'));
   await until(() => document.querySelector('#unknownNow.failing') && document.querySelector('#leaseWaitsNow.failing'));
   await until(() => /Writes are failing: .* unknown outcome/.test(document.getElementById('problems').textContent));
   await until(() => !document.getElementById('causes').hidden);
@@ -175,11 +172,10 @@ async function showsWritesInTrouble() {
   assert.equal(await page.evaluate(() => window.harmed), undefined);
   for (const width of [320, 1360]) {
     await look('light', width);
-    await shoot('broadcasts-' + width);
-    await noFindings(`broadcasts, ${width} px`);
+    await shoot('writes-' + width);
+    await noFindings(`writes in trouble, ${width} px`);
   }
   await page.evaluate(() => window.stopPretending());
-  await until(() => document.getElementById('broadcasts').hidden);
   await page.reload(); // to forget the counts that were made up
   await showsTheCluster();
 }
@@ -623,6 +619,21 @@ async function showsTotalsWithoutTraffic() {
   await shootState('idle');
 }
 
+// showsWhatAMinorityWaitsFor pauses two of three members, which is no evidence of their death.
+async function showsWhatAMinorityWaitsFor() {
+  const seed = await startNode(binary, 'a', []);
+  const others = await Promise.all(['b', 'c'].map(name => startNode(binary, name, ['--join', seed.gossip])));
+  for (const member of [seed, ...others]) closing.push(() => member.child.kill('SIGKILL'));
+  await visit(seed);
+  await says('#view', /^View \d+ has 3 members, and its leader is [abc]\.$/);
+  for (const member of others) member.child.kill('SIGSTOP');
+  await says('#view', /no majority, and is waiting for b and c\.$/);
+  await says('#problems', /waiting for b, c.*Remedy: .*members forget NAME/);
+  await shootState('no-majority');
+  for (const member of others) member.child.kill('SIGCONT');
+  await says('#view', /has 3 members, and its leader is [abc]\.$/);
+}
+
 async function noticesThatTheNodeIsGone() {
   first.child.kill('SIGKILL');
   await until(() => document.getElementById('healthText').textContent === 'No response from node-10' && document.body.classList.contains('gone'));
@@ -640,6 +651,7 @@ async function showsFaults(nodes) {
   await noticesThatTheNodeIsGone();
   await page.goto('about:blank');
   await showsTotalsWithoutTraffic();
+  await showsWhatAMinorityWaitsFor();
   await showsGroupsThatDiffer();
   await showsFailures();
   await showsEncryption();
@@ -651,6 +663,7 @@ try {
   await showsTheCluster();
   await sourcesAddUp();
   await showsWrites();
+  await says('#view', /^View \d+ has 3 members, and its leader is /);
   await checkLayout(page);
   await showsWritesInTrouble();
   await showsSQLCaches();

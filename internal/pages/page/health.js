@@ -128,12 +128,12 @@ function showHealth(doc, cluster, report, silent, differing, now) {
   document.title = (state === 'good' ? '' : `${serving}/${all} · `) + plain(doc.self) + ' · p2pcache';
 }
 
-// showBroadcasts says whether each write goes to all members. That is normal with a static member
-// list, so it is not among the problems.
-function showBroadcasts(doc) {
-  const text = 'Every write is broadcast to all members, and no near-cache leases are granted. The cluster has a static member list.';
-  $('broadcasts').hidden = !doc.broadcasts;
-  if ($('broadcasts').textContent !== text) $('broadcasts').textContent = text; // keeps a selection
+// showView describes the view that the members have agreed on, as this member knows it.
+function showView(doc) {
+  const v = doc.view, size = v?.members?.length;
+  const known = v?.number ? `View ${v.number} has ${size} ${size === 1 ? 'member' : 'members'}, and its leader is ${v.leader}.` : 'This member is in no view.';
+  const text = plain(brief(known + (v?.waiting_for ? ` This member has no majority, and is waiting for ${listed(v.waiting_for)}.` : '')));
+  if ($('view').textContent !== text) $('view').textContent = text; // keeps a selection
 }
 
 // showGone greys out the page once its node does not answer.

@@ -161,6 +161,7 @@ async function askHealth() {
   document.body.classList.remove('gone');
   showHealth(view.ring, view.cluster, report(), view.silent, view.differing, nodeTime());
   showVerdict();
+  showView(view.ring);
   showCluster();
   return healthEvery;
 }
@@ -180,7 +181,6 @@ async function askNumbers() {
   showCluster();
   showSelf(doc);
   showEncryption(doc);
-  showBroadcasts(doc);
   showSlowWrites(doc);
   showSQLTotals(doc);
   showDatabases(doc);

@@ -7,7 +7,6 @@ const problemClauses = new Map(Object.entries({
   'gossip-rejected': 'another process may be failing to join',
   'no-quorum': 'the quorum is lost',
   'wire-version': 'members have different wire versions',
-  'entries-hidden': 'some entries are hidden',
   'certificate-expiring': 'a certificate needs attention',
   'origin-failing': 'the origin is failing',
   'reload-failed': 'a configuration reload has failed',

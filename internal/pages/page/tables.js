@@ -15,13 +15,13 @@ function bar(share, text) {
 
 const pill = (state, text) => { const p = make('span', 'pill', text); p.dataset.state = state; return p; };
 
-function stateOf(m, problems, silent) {
+function stateOf(m, problems, silent, isInView) {
   const h = m.stats && m.stats.hand_over, far = h && h.entries ? ' ' + percent(Math.min(1, h.seen / h.entries)) : '';
   if (m.unreached) return ['bad', 'unreachable'];
   if (m.draining) return ['warn', 'leaving' + far];
   if (silent.has(m.name)) return ['warn', 'unresponsive'];
   if (m.stats && m.stats.state !== 'ready') return ['warn', m.stats.state];
-  if (!problems.length) return ['good', 'serving'];
+  if (!problems.length) return isInView ? ['good', 'serving'] : ['warn', 'not in view'];
   const state = problems.some(p => p.critical) ? 'bad' : 'warn';
   const ofMembership = problems.find(p => p.kind === 'not-joined' || p.kind === 'no-quorum');
   if (ofMembership) return [state, ofMembership.kind.replace('-', ' ')];
@@ -42,11 +42,12 @@ function named(name, note) {
 // counted lately.
 function showMembers(doc, report, silent, counted, elapsed, now) {
   const most = Math.max(...doc.members.map(m => m.share || 0), 1e-4);
+  const inView = new Set(doc.view?.members);
   const rows = doc.members.map(m => {
     const row = make('tr'), c = counted.get(m.name);
     const note = [m.http_addr, m.zone ? 'zone ' + m.zone : '', m.weight > 1 ? 'weight ' + m.weight : ''].filter(Boolean).join(' · ');
     cell(row, '', named(m.name, (m.name === doc.self ? 'this member · ' : '') + note));
-    cell(row, '', pill(...stateOf(m, ownProblemsOf(report, m.name), silent)));
+    cell(row, '', pill(...stateOf(m, ownProblemsOf(report, m.name), silent, inView.has(m.name))));
     cell(row, 'more', bar((m.share || 0) / most, percent(m.share || 0)));
     cell(row, 'num some', c ? rate(c.total, elapsed) : '–');
     cell(row, 'num', ratio(idleTotals()?.members.get(m.name) || c));

@@ -38,7 +38,7 @@ const GroupHelp = `  ttl             default TTL, for values that come without o
   stale-for       stale-while-revalidate: how long to serve an expired value while it is reloaded in the background (default 0)
   stale-if-error  how long to serve an expired value if reloading it fails or exceeds soft-timeout (default 0)
   soft-timeout    how long a Get waits before stale-if-error applies; the load continues (default: half of load-timeout)
-  hot-ttl         maximum TTL of a near-cache copy; 0: disable the near cache (default: the value's TTL; 5s with --peers)
+  hot-ttl         maximum TTL of a near-cache copy; 0: disable the near cache (default: the value's TTL)
   refresh-ahead   reload a hot key in the background during this last fraction of its TTL; 0: never (default 0.1)
   replicas        number of members that store each key, including its owner (default 1)
   load-timeout    timeout of a load from the origin; for objects, an idle timeout (default 10s)

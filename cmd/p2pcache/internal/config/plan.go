@@ -98,8 +98,6 @@ func (s Settings) validated() (Settings, error) {
 		errs = append(errs, mistake.Errorf("%s and %s are mutually exclusive; use either a static member list or gossip seeds", s.source("peers"), s.source("join")))
 	case len(s.Peers) > 0 && s.Weight != node.DefaultWeight:
 		errs = append(errs, mistake.Errorf("%s cannot be combined with %s: all members of a static list have the same weight", s.source("peers"), s.source("weight")))
-	case len(s.Peers) > 0 && s.MinMembers > 1:
-		errs = append(errs, mistake.Errorf("%s requires gossip: use --join instead of %s", s.source("min-members"), s.source("peers")))
 	case s.Gossip == setting.NoGossip && len(s.Join) > 0:
 		errs = append(errs, mistake.Errorf("%s requires gossip; remove %s %s, or list all members with --peers instead", s.source("join"), s.source("gossip"), setting.NoGossip))
 	}

@@ -106,14 +106,14 @@ func (s *Settings) addNodeFlags(flags *pflag.FlagSet) {
 	AddText(flags, &s.AdvertiseGossip, "advertise-gossip", "`HOST:PORT` at which other members reach --gossip, if its port is mapped; either part may be omitted (default: the IP of --advertise, the port of --gossip)")
 	AddText(flags, &s.BasePath, "base-path", "URL `PATH` for requests between members (default: /_gocache/, which is always served too)")
 	flags.Var(textList{&s.Join}, "join", "seeds: the gossip addresses, `HOST:PORT,...`, of one or more members, or DNS names with their addresses or SRV records")
-	flags.Var(textList{&s.Peers}, "peers", "static list of all members, `http://HOST:PORT,...`, instead of gossip; members are named by their addresses")
+	flags.Var(textList{&s.Peers}, "peers", "static list of all members, `http://HOST:PORT,...`, instead of gossip; they are the seeds, and are named by their addresses")
 	AddText(flags, &s.Cluster, "cluster", "cluster `LABEL`, the same on all members; gossip with a different label is rejected")
 	flags.Var(ParsedVar(&s.GossipProfile, "lan", "PROFILE", setting.ParseGossipProfile), "gossip-profile",
 		"failure detection timing: lan, wan or local, with optional overrides, as in wan,probe-interval=2s")
 	flags.Var(ParsedVar(&s.MinMembers, "0", "N", setting.ParseMinMembers), "min-members",
-		"quorum: serve cached entries and accept writes only while in contact with this many members; more than half prevents split brain; reloaded on SIGHUP")
+		"0: caching and writes need a majority; 2 or more: also this many members; 1: a minority founds its own cluster, at the risk of stale reads; reloaded on SIGHUP")
 	AddSwitch(flags, &s.UncleanRecovery, "unclean-recovery",
-		"keep the entries of groups without an origin after a crash has ended the quorum, at the risk of stale reads")
+		"keep the entries of groups without an origin when survivors found the cluster anew, at the risk of stale reads")
 	flags.Var(ParsedVar(&s.MaxMembers, strconv.Itoa(node.MaxMembers), "N", setting.ParseCount(node.MaxMembers)), "max-members",
 		"maximum cluster size; further members are rejected")
 	AddText(flags, &s.Zone, "zone", "this member's `ZONE`, such as a rack or data centre; a key's first replica is placed in a different zone than its owner")

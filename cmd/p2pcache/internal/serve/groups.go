@@ -148,6 +148,7 @@ func (s *server) applyGroups(ctx context.Context, want []config.PlannedGroup, c 
 			s.plan.Groups = append(s.plan.Groups, *g.plan.Load())
 		}
 	}
+	s.noteGroups()
 	slices.Sort(c.later)
 }
 

@@ -54,7 +54,7 @@ func TestJoinedNodeDoesNotLogStandalone(t *testing.T) {
 		if err := serve.JoinSeeds(n, zerolog.New(&logs), silentPort(t)); err != nil {
 			t.Fatal(err)
 		}
-		if alone := strings.Contains(logs.String(), "serving standalone"); alone != (members == 1) {
+		if alone := strings.Contains(logs.String(), "reading through"); alone != (members == 1) {
 			t.Errorf("one of %d says %q", members, logs.String())
 		}
 	}

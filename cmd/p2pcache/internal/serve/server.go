@@ -33,7 +33,7 @@ import (
 )
 
 // firstJoinTimeout limits how long the node waits for a seed before it serves clients. So a node
-// whose seeds are down serves alone within a second. The strict probe does not depend on it.
+// whose seeds are down reads through within a second. The strict probe does not depend on it.
 const firstJoinTimeout = 750 * time.Millisecond
 
 // compareTimeout limits how long a silent member delays the start, when it is asked for its groups.
@@ -74,10 +74,12 @@ type server struct {
 	started chan struct{}
 
 	// joined is closed when the node has joined, or has found that no seed answers. Clients wait
-	// for that. A node that knows no other member would miss their keys, and give out their locks.
+	// for that.
 	joined chan struct{}
 
 	settings atomic.Pointer[[]pages.Setting] // as the node runs with them
+
+	hasGroupWithoutOrigin atomic.Bool // see noteGroups
 
 	checkingOrigins atomic.Bool // the goroutine of checkOrigins is running
 
@@ -160,7 +162,8 @@ func (s *server) startCache(forMemcached []memcachedListener) error {
 		return err
 	}
 	close(s.hasGroups)
-	s.pages.Show(pages.Of(s.node), s.log)
+	s.noteGroups()
+	s.pages.Show(probedNode{pages.Of(s.node), s}, s.log)
 	return nil
 }
 
@@ -314,7 +317,7 @@ func (s *server) close() {
 }
 
 // join joins the members that the settings name. It is no error if none of them answers: the node
-// serves alone and keeps trying.
+// reads through and keeps trying.
 func (s *server) join() error {
 	if len(s.plan.Peers) > 0 {
 		if err := s.node.SetPeers(s.plan.Peers...); err != nil {
@@ -367,8 +370,8 @@ func (s *server) seeds() []string {
 	return all[:node.MaxSeeds]
 }
 
-// checkListed fails if --peers does not list this member. The others would not send it their
-// writes, so it would serve stale values after they have reported success.
+// checkListed fails if --peers does not list this member. The others would not count it as a
+// seed, so the members would disagree on who may found a cluster.
 func (s *server) checkListed() error {
 	self := s.node.Self().Name
 	for _, peer := range s.plan.Peers {
@@ -384,7 +387,7 @@ func (s *server) checkListed() error {
 // them in another way or a moment later. Then the only problem left is a seed that will never
 // answer.
 func (s *server) warnAboutSeeds(err error) {
-	what, alone := "cannot join any seed; serving standalone and retrying", len(s.node.Members()) < 2
+	what, alone := "cannot join any seed; reading through and retrying", len(s.node.Members()) < 2
 	if errors.Is(err, seedfault.ErrMemberHTTP) {
 		err = fmt.Errorf("%w; --join needs the seed's --gossip address, not its --listen address", err)
 		if !alone {

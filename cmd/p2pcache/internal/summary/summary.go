@@ -13,8 +13,8 @@ import (
 type Line struct {
 	Member string `json:"member"`
 
-	// State is "serving", "draining", "unreached", "silent", or the reason why the member is not
-	// ready.
+	// State is "serving", "draining", "unreached", "silent", "no-quorum", or the reason why the
+	// member is not ready.
 	State string `json:"state,omitempty"`
 
 	Share float64 `json:"share"`
@@ -121,6 +121,8 @@ func stateOf(m pages.MemberStats) string {
 		return "silent"
 	case m.Stats.State != "ready":
 		return m.Stats.State
+	case m.Stats.NoQuorum:
+		return "no-quorum"
 	}
 	return "serving"
 }
