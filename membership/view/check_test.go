@@ -161,6 +161,11 @@ func (w *world) beginLineage(r *record, from *lineage, excuse string) {
 // hiddenSuccessor returns an excuse if a descendant of the last view that some survivors know has
 // admitted a process which still runs, and is not with them.
 func (w *world) hiddenSuccessor(last, theirs *record) string {
+	for _, m := range last.Members {
+		if !w.all[m.ID.Process-1].isDead && !hasProcess(theirs, m.ID) {
+			return "" // they know of this process, and must wait for it
+		}
+	}
 	for pending := slices.Clone(last.children); len(pending) > 0; pending = pending[1:] {
 		if pending[0] == theirs {
 			continue
@@ -268,7 +273,10 @@ func (w *world) checkLease(p *process) {
 		return
 	}
 	for _, q := range w.all {
-		if q.isDead || !q.hasEntries || q.record == r || r.Has(q.self) || q.record.line() == line && q.record.Number > r.Number {
+		if q.isDead || !q.hasEntries || q.record == r || r.Has(q.self) {
+			continue
+		}
+		if q.record.line() == line && q.record.Number > r.Number { // it has joined since
 			continue
 		}
 		if q.hasLease() && !q.isSuspended && !w.isExcused(line, q.record.line()) {

@@ -3,6 +3,8 @@ package view_test
 import (
 	"slices"
 	"testing"
+
+	"github.com/p2pcache/p2pcache/membership/view"
 )
 
 // exclude makes a process learn that it was excluded, and keeps it from returning.
@@ -70,6 +72,37 @@ func TestExcludedProcessesFoundOneCluster(t *testing.T) {
 		w.run(5 * term)
 		w.heal()
 		w.settles(3*term, a, b)
+	})
+}
+
+func TestSeedsAwaitTheirFormerCluster(t *testing.T) {
+	scenario(t, "after an exclusion", func(w *world) {
+		w.seeds = addrs(1)
+		w.cluster(3)
+		w.exclude(w.all[0], w.all[1:]...)
+		w.partition(w.all[0])
+		w.run(10 * term)
+		w.lackLeases(w.all[0])
+	})
+	scenario(t, "if they have missed its founding", func(w *world) {
+		w.seeds = addrs(3)
+		for _, addr := range []string{"m0", "n0", "n1"} {
+			w.start(addr)
+			w.run(term)
+		}
+		late := w.start("m1")
+		w.intercept = func(_ *process, m view.Message) bool {
+			if m.Progress.Cleared > 0 && len(w.cuts) == 0 {
+				w.partition(late)
+			}
+			return false
+		}
+		w.settles(8*term, w.all[:3]...)
+		other := w.start("m2")
+		w.heal()
+		w.partition(late, other)
+		w.run(10 * term)
+		w.lackLeases(late, other)
 	})
 }
 

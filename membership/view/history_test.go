@@ -107,60 +107,67 @@ func (h *history) injectFaults() {
 
 // injectFault does something to one process, or to some.
 func (h *history) injectFault(p *process, some []*process) {
-	other := h.addrs[h.rand.IntN(len(h.addrs))]
-	switch h.rand.IntN(19) {
-	case 16: // it learns of its exclusion, but cannot return
-		h.tracef("nobody can dial %s", p.addr)
-		for _, addr := range h.addrs {
-			h.noDial[link{addr, p.addr}] = true
-		}
-	case 17:
-		h.partition(p)
-	case 18:
-		h.tracef("heal %s", p.addr)
-		for _, q := range some {
-			delete(h.cuts, link{p.addr, q.addr})
-			delete(h.cuts, link{q.addr, p.addr})
-		}
-	case 0:
-		p.kill()
-	case 1:
-		p.vanish()
-	case 2:
-		p.leave()
+	end := []func(*process){(*process).kill, (*process).vanish, (*process).leave}[h.rand.IntN(3)]
+	switch h.rand.IntN(20) {
+	case 0, 1, 2:
+		end(p)
 	case 3:
-		end := []func(*process){(*process).kill, (*process).vanish, (*process).leave}[h.rand.IntN(3)]
 		for _, p := range some {
 			h.after(h.upTo(3*ms), func() { end(p) })
 		}
-	case 4, 5:
-		h.partition(some...)
-	case 6:
-		h.tracef("cut from %s to %s", p.addr, other)
-		h.cuts[link{p.addr, other}] = true
-	case 7:
-		h.tracef("%s cannot dial %s", p.addr, other)
-		h.noDial[link{p.addr, other}] = true
-	case 8, 9, 10:
-		h.heal()
-	case 11:
+	case 4:
 		if d := h.upTo(8 * term); !p.isPaused && h.oneIn(3) {
 			p.suspend(d)
 		} else if !p.isPaused {
 			p.pause()
 			h.after(d, p.resume)
 		}
-	case 12:
-		h.loss, h.duplicates, h.jitter = 0.3*h.rand.Float64(), 0.1*h.rand.Float64(), h.upTo(term)
-		h.tracef("loss %.2f, duplicates %.2f, jitter %v", h.loss, h.duplicates, h.jitter)
-	case 13:
-		h.loss, h.duplicates, h.jitter = 0, 0, 0
-	case 14:
+	case 5:
 		p.setProfile(func(p *view.Profile) { p.Weight++ })
-	case 15:
+	case 6:
+		if p.hasLease() {
+			p.input(p.node.NoteWrite)
+		}
+	case 7, 8:
 		if h.hasOperator {
 			p.forgetDead()
 		}
+	default:
+		h.changeNetwork(p, some)
+	}
+}
+
+func (h *history) changeNetwork(p *process, some []*process) {
+	other := h.addrs[h.rand.IntN(len(h.addrs))]
+	switch h.rand.IntN(12) {
+	case 0, 1:
+		h.partition(some...)
+	case 2:
+		h.partition(p)
+	case 3:
+		h.tracef("cut from %s to %s", p.addr, other)
+		h.cuts[link{p.addr, other}] = true
+	case 4:
+		h.tracef("%s cannot dial %s", p.addr, other)
+		h.noDial[link{p.addr, other}] = true
+	case 5: // it learns of its exclusion, but cannot return
+		h.tracef("nobody can dial %s", p.addr)
+		for _, addr := range h.addrs {
+			h.noDial[link{addr, p.addr}] = true
+		}
+	case 6:
+		h.tracef("heal between %s and %v", p.addr, some)
+		for _, q := range some {
+			delete(h.cuts, link{p.addr, q.addr})
+			delete(h.cuts, link{q.addr, p.addr})
+		}
+	case 7:
+		h.loss, h.duplicates, h.jitter = 0.3*h.rand.Float64(), 0.1*h.rand.Float64(), h.upTo(term)
+		h.tracef("loss %.2f, duplicates %.2f, jitter %v", h.loss, h.duplicates, h.jitter)
+	case 8:
+		h.loss, h.duplicates, h.jitter = 0, 0, 0
+	default:
+		h.heal()
 	}
 }
 

@@ -143,7 +143,7 @@ func (w *world) live() []*process {
 
 func (w *world) transmit(from *process, m view.Message) {
 	from.sent++
-	if m.Ack != nil && m.Ack.Status.Committed || m.Beat != nil && m.Beat.Founding {
+	if (m.Ack != nil && m.Ack.Status.Committed) || (m.Beat != nil && m.Beat.Founding) {
 		from.commits = from.record
 	}
 	if w.intercept != nil && w.intercept(from, m) {
