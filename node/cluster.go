@@ -140,7 +140,7 @@ func (n *Node) SetPeers(urls ...string) error {
 	}
 	self := advertise.FindSelf(n.ctx, slices.Sorted(maps.Keys(all)), n.httpAddr, addrOf(n.cfg.Listener))
 	all[self] = membership.Member{Name: self, HTTPAddr: self, Weight: DefaultWeight}
-	if len(all) > 1 && n.cfg.hasOnlyToken() && groupcachehook.Hosts(&n.cfg) == nil {
+	if len(all) > 1 && n.cfg.hasOnlyToken() && groupcachehook.Of(&n.cfg) == nil {
 		return fmt.Errorf("node: cannot set the member list: %w", n.cfg.onlyTokenError())
 	}
 	members := slices.SortedFunc(maps.Values(all), func(a, b membership.Member) int { return cmp.Compare(a.Name, b.Name) })

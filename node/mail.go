@@ -4,8 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node/internal/message"
+	"github.com/p2pcache/p2pcache/transport"
 )
 
 // HandleMessages implements hook.Node.
@@ -22,10 +25,7 @@ func (n nodeHooks) SendMessage(ctx context.Context, member, address string, data
 	return nil
 }
 
-var (
-	errNoMember  = errors.New("it is not in this member's cluster")
-	errNoMailbox = errors.New("nothing there receives the message")
-)
+var errNoMember = errors.New("it is not in this member's cluster")
 
 func (n *Node) send(ctx context.Context, member string, m message.Mail) error {
 	if len(m.Data) > message.MaxMailBytes {
@@ -38,13 +38,21 @@ func (n *Node) send(ctx context.Context, member string, m message.Mail) error {
 	if peer == nil {
 		return errNoMember
 	}
-	return m.Send(ctx, peer)
+	err := m.Send(ctx, peer)
+	switch { // a reply has only the text
+	case err == nil:
+	case strings.HasSuffix(err.Error(), ": "+hook.ErrNoMailbox.Error()):
+		return hook.ErrNoMailbox
+	case err.Error() == transport.Unavailable.String()+": "+ErrClosed.Error():
+		return hook.ErrMemberClosed
+	}
+	return err
 }
 
 func (n *Node) deliver(m message.Mail) error {
 	receive, ok := n.mailboxes.Load(m.Address)
 	if !ok {
-		return errNoMailbox
+		return hook.ErrNoMailbox
 	}
 	return (*receive.(*func([]byte) error))(m.Data)
 }

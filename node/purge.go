@@ -59,6 +59,10 @@ func (g *Group) removePrefix(ctx context.Context, prefix string) error {
 	started := time.Now()
 	err := g.retries.RemoveAll(ctx, prefix)
 	g.meter.Write(time.Since(started), message.IsUnreachable(err))
+	if pool := groupcachehook.Of(&g.node.cfg); pool != nil {
+		w := groupcachehook.Write{Group: g.name, Keys: []string{prefix}, IsPrefix: true, HasFailed: err != nil}
+		err = withPoolError(err, pool.AfterWrite(ctx, w))
+	}
 	return cmp.Or(before, g.writeError(err))
 }
 
@@ -137,11 +141,7 @@ func (g *Group) servePropagation(ctx context.Context, w message.Propagation) tra
 		purges := &g.node.purgeLog
 		purges.line(&purges.others, g.name).Msg("purging the group at the request of another member")
 	}
-	ack := g.propagation.Serve(ctx, w)
-	if err := groupcachehook.CheckCopies(&g.node.cfg); err != nil {
-		return responseTo(err, true)
-	}
-	return ack.Encode()
+	return g.propagation.Serve(ctx, w).Encode()
 }
 
 // withClientAddress wraps Config.RequestContext, which may be nil, for the purgeLog.

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/p2pcache/p2pcache/node/internal/groupcachehook"
 	"github.com/p2pcache/p2pcache/node/internal/invalidation"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/message"
@@ -234,8 +235,10 @@ func (r clientRequest) peek(ctx context.Context, key string) transport.Response 
 }
 
 func (r clientRequest) get(ctx context.Context) transport.Response {
-	if r.Groupcache {
-		return r.response(r.getHere(ctx))
+	if pool := groupcachehook.Of(&r.group.node.cfg); pool != nil && r.Groupcache {
+		if value, served, err := pool.ServeGet(ctx, r.Group, r.Key); served {
+			return r.response(keystate.Answer{Data: value, From: keystate.FromOrigin}, err)
+		}
 	}
 	if r.Part != nil {
 		if resp, ok := r.fetchPart(ctx); ok {
@@ -245,23 +248,6 @@ func (r clientRequest) get(ctx context.Context) transport.Response {
 	var a keystate.Answer
 	err := r.group.get(ctx, r.Key, &a)
 	return r.response(a, err)
-}
-
-// getHere loads a key on this node, even if a peer owns it. A peer that runs golang/groupcache has
-// another ring. If this node asked a member in turn, the two could wait for each other.
-func (r clientRequest) getHere(ctx context.Context) (a keystate.Answer, err error) {
-	g, key := r.group, r.Key
-	var v visibility.Verdict
-	if g.store.ReadChecked(key, &v) && g.serveHit(ctx, key, &v, &a) { // it may be stale, or due for a refresh
-		g.meter.CountHit(a.From, key)
-		return a, nil
-	}
-	started := time.Now()
-	g.loads.AwaitActing(ctx, started, g.space.Hash(key))
-	a, err = g.loads.LoadKey(ctx, started, g.space.Hash(key), key, false)
-	err = g.unknownError(err)
-	g.countMiss(a.From, key, time.Since(started), err)
-	return a, err
 }
 
 // getMany gets no more values at a time than the reply has room for, and omits the others. The

@@ -2,10 +2,17 @@ package hook
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"time"
 
 	"github.com/p2pcache/p2pcache/internal/access"
+)
+
+// Errors of Node.SendMessage.
+var (
+	ErrNoMailbox    = errors.New("nothing there receives the message")
+	ErrMemberClosed = errors.New("the member is closed")
 )
 
 // Node has the hooks of a node.Node. It is safe for concurrent use.
@@ -28,9 +35,13 @@ type Node interface {
 	// View describes the view that the members have agreed on.
 	View() View
 
-	// AwaitLease waits, as a Get does, for a lease that is about to come. It reports whether the node
-	// has one.
-	AwaitLease(ctx context.Context) bool
+	// AwaitExit returns nil once there is evidence that the process which now answers at an address
+	// of SetPeers has ended. It fails if ctx ends or the node closes first.
+	AwaitExit(ctx context.Context, addr string) error
+
+	// AwaitCluster waits, as a Get does, for a lease that is about to come. It reports whether the
+	// node has one, or is a client of a working cluster. If not, its Gets read through.
+	AwaitCluster(ctx context.Context) bool
 
 	// LackedQuorum reports whether the node has lacked its quorum at any time from since until now.
 	LackedQuorum(since time.Time) bool

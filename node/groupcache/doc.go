@@ -14,7 +14,9 @@
 //
 //   - A group that was used before the pool was created also uses the pool's peers, and reloads
 //     what it had cached.
-//   - While a peer is down, the next peer on the ring loads its keys, once for all processes.
+//   - While a peer is down and most are up, the next peer on the ring loads its keys, once for all
+//     processes.
+//   - The first Gets of a process wait for a cluster that is about to form.
 //   - A Get returns when its context is done. Because other callers may share the load, the
 //     Getter's context has the values of the caller's context, but not its concrete type, deadline
 //     or cancellation. It is never nil. It is canceled once the load has run for ten seconds and no
@@ -47,6 +49,16 @@
 //
 // A Secret does not encrypt groupcache's protocol. A pool with a Secret therefore does not use it
 // for http URLs, and loads the key in this process instead, unless it has EncryptionOff.
+//
+// # Without a majority
+//
+// A node caches only while it is in contact with a majority of its cluster. A pool with a list of
+// peers keeps caching without one, as golang/groupcache does: it fetches each key from the listed
+// peer that owns it, or loads the key itself. It drops those entries when it has a majority again.
+//
+// A write through the pool's node, such as Remove, therefore succeeds only if every listed peer has
+// confirmed it, or is known to have stopped. It fails while one is unreachable, or runs
+// golang/groupcache. A pool that has gossip and no list caches nothing without a majority.
 //
 // # Access control
 //

@@ -27,37 +27,50 @@ func (g *Group) Get(ctx context.Context, key string, dest Sink) error {
 
 // get returns a value from memory, from the peer that owns the key, or from the Getter.
 func (g *Group) get(ctx context.Context, key string) (node.Value, error) {
-	if v, ok := g.lookup(ctx, key); ok {
-		g.Stats.CacheHits.Add(1)
+	if v, ok := g.lookup(ctx, key, g.pooled()); ok {
+		return v, nil
+	}
+	if g.hasLeft() {
+		g.Stats.Loads.Add(1)
+		return g.getAfterLeave(context.WithValue(ctx, callKey{}, &call{}), key)
+	}
+	nodeServes := g.awaitNode(ctx)
+	if v, ok := g.lookup(ctx, key, g.alone.made.Load(), g.fetched.made.Load()); ok {
 		return v, nil
 	}
 	g.Stats.Loads.Add(1)
 	c := &call{}
 	ctx = context.WithValue(ctx, callKey{}, c)
-	picker := g.peerPicker()
-	pick := picker.PickPeer
-	if p, ok := picker.(*HTTPPool); ok {
-		if p.nodeAsks.Load() && p.Context == nil {
-			return g.getFromPool(ctx, p, c, key)
-		}
-		pick = func(key string) (ProtoGetter, bool) { return p.pickPeer(g.name, key) }
-	}
-	if peer, ok := pick(key); ok {
+	if peer, ok := g.pickPeer(ctx, key, nodeServes); ok {
 		v, err := g.fetched.get(context.WithValue(ctx, peerKey{}, peer), key, g.fetchedConfig)
 		if err == nil || ctx.Err() != nil {
 			return v, err
 		}
 	}
-	return g.getFromMain(ctx, key)
+	switch p := g.pool.Load(); {
+	case !nodeServes:
+		return g.alone.get(ctx, key, g.aloneConfig)
+	case p.usesNode():
+		return g.getFromPool(ctx, p, c, key)
+	}
+	return getShared(ctx, g.member, key)
 }
 
-// getFromMain has the pool's node get a value, or the Getter if the group has no pool.
-func (g *Group) getFromMain(ctx context.Context, key string) (node.Value, error) {
-	if pooled := g.pooled.Load(); pooled != nil {
-		return getShared(ctx, pooled, key)
+// pickPeer returns the peer to ask for a key other than through the pool's node, if there is one.
+func (g *Group) pickPeer(ctx context.Context, key string, nodeServes bool) (ProtoGetter, bool) {
+	picker := g.peerPicker()
+	switch p, ok := picker.(*HTTPPool); {
+	case !ok:
+		return picker.PickPeer(key)
+	case p.usesNode():
+		return p.pickBesideNode(ctx, g.name, key, nodeServes)
+	default:
+		return p.pickPeer(g.name, key)
 	}
-	return g.alone.get(ctx, key, g.aloneConfig)
 }
+
+// usesNode reports whether the pool's node asks the peers that are members.
+func (p *HTTPPool) usesNode() bool { return p.nodeAsks.Load() && p.Context == nil }
 
 // getShared gets a value without copying it. Only a Sink that hands out a slice needs a copy.
 func getShared(ctx context.Context, store *node.Group, key string) (node.Value, error) {
@@ -65,10 +78,9 @@ func getShared(ctx context.Context, store *node.Group, key string) (node.Value, 
 	return node.Value{Data: nocopy.Bytes(s)}, err
 }
 
-// lookup returns what this process holds.
-func (g *Group) lookup(ctx context.Context, key string) (node.Value, bool) {
-	fetched := g.fetched.made.Load()
-	for _, store := range []*node.Group{g.main(), fetched} {
+// lookup returns what one of some stores holds, and counts the hit. A store may be nil.
+func (g *Group) lookup(ctx context.Context, key string, stores ...*node.Group) (node.Value, bool) {
+	for _, store := range stores {
 		if store == nil {
 			continue
 		}
@@ -76,11 +88,15 @@ func (g *Group) lookup(ctx context.Context, key string) (node.Value, bool) {
 		if !ok {
 			continue
 		}
-		if node.Source(held.From) == node.SourceHot || store == fetched {
+		v, err := getShared(ctx, store, key)
+		if err != nil {
+			continue
+		}
+		if node.Source(held.From) == node.SourceHot || store == g.fetched.made.Load() {
 			g.hotHits.Add(1)
 		}
-		v, err := getShared(ctx, store, key)
-		return v, err == nil
+		g.Stats.CacheHits.Add(1)
+		return v, true
 	}
 	return node.Value{}, false
 }
@@ -88,7 +104,7 @@ func (g *Group) lookup(ctx context.Context, key string) (node.Value, bool) {
 // getFromPool has the pool's node get a value. If a peer has an error for the key, the Getter is
 // asked here: it may do better, and callers know its errors.
 func (g *Group) getFromPool(ctx context.Context, p *HTTPPool, c *call, key string) (node.Value, error) {
-	v, err := g.getFromMain(ctx, key)
+	v, err := getShared(ctx, g.member, key)
 	var failed *getterError
 	loadedHere, owned := c.loads.Load() > 0 || errors.As(err, &failed), p.owns(g.name, key)
 	switch {

@@ -1,7 +1,6 @@
 package groupcache
 
 import (
-	"cmp"
 	"context"
 	"strconv"
 	"sync"
@@ -36,12 +35,15 @@ type Group struct {
 	cacheBytes int64
 	keeps      bool // values; false if cacheBytes is 0 or negative
 
-	// pooled is a group of the pool's node, which also asks the peers. It is nil before there is a
-	// pool.
-	pooled atomic.Pointer[node.Group]
+	// pool is nil until the pool's node has the group. The next two fields are set before it.
+	pool    atomic.Pointer[HTTPPool]
+	member  *node.Group // of the pool's node
+	backend inner.Backend
 
-	alone   privateGroup // loads, and asks nobody
-	fetched privateGroup // gets values from peers that a PeerPicker names
+	// See fallback.go.
+	alone      privateGroup  // loads, and asks nobody
+	fetched    privateGroup  // gets values from peers that a PeerPicker names
+	leasedView atomic.Uint64 // the view that noteView has last seen; 0 if there was no lease
 
 	pickerOnce sync.Once
 	picker     PeerPicker // set by pickerOnce
@@ -73,9 +75,13 @@ func NewGroup(name string, cacheBytes int64, getter Getter) *Group {
 	return g
 }
 
-// main returns the group that holds the keys that this process owns. It returns nil if there is no
-// pool and nothing was loaded yet.
-func (g *Group) main() *node.Group { return cmp.Or(g.pooled.Load(), g.alone.made.Load()) }
+// pooled returns the group of the pool's node, or nil if there is none.
+func (g *Group) pooled() *node.Group {
+	if g.pool.Load() == nil {
+		return nil
+	}
+	return g.member
+}
 
 // A privateGroup is a group of a node without peers. It is made by its first Get, because a program
 // may have thousands of groups and use few of them.
@@ -141,14 +147,17 @@ func (g *Group) config(bytes int64, load node.Loader) node.GroupConfig {
 // joinPool has the group ask the peers of a pool. It drops what it holds, because the pool's node
 // could not remove that. A group whose name a node refuses stays alone.
 func (g *Group) joinPool(p *HTTPPool) {
-	pooled, err := p.node.NewGroup(g.name, g.config(g.cacheBytes, g.load))
+	cfg := g.config(g.cacheBytes, g.load)
+	options := inner.OptionsOf(&cfg)
+	options.Made = func(b inner.Backend) { g.backend = b }
+	inner.Use(&cfg, options)
+	member, err := p.node.NewGroup(g.name, cfg)
 	if err != nil {
 		return
 	}
-	g.pooled.Store(pooled)
-	if alone := g.alone.made.Load(); alone != nil {
-		_ = alone.Purge(context.Background()) // it only fails if a peer does
-	}
+	g.member = member
+	g.pool.Store(p)
+	g.alone.purge()
 }
 
 // Name returns the group's name.

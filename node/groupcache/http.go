@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	message "github.com/p2pcache/p2pcache/node/groupcache/groupcachepb"
 	"github.com/p2pcache/p2pcache/transport"
 )
@@ -23,18 +24,7 @@ type httpPeer struct {
 func (p *httpPeer) Get(ctx context.Context, in *message.GetRequest, out *message.GetResponse) error {
 	path := transport.AppendEscaped(nil, in.GetGroup())
 	path = transport.AppendEscaped(append(path, '/'), in.GetKey())
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, p.url+string(path), nil)
-	if err != nil {
-		return err
-	}
-	if p.token != "" {
-		request.Header.Set("Authorization", "Bearer "+p.token)
-	}
-	sender := http.DefaultTransport
-	if p.transport != nil {
-		sender = p.transport(ctx)
-	}
-	reply, err := sender.RoundTrip(request)
+	reply, err := p.request(ctx, string(path))
 	if err != nil {
 		return err
 	}
@@ -47,4 +37,27 @@ func (p *httpPeer) Get(ctx context.Context, in *message.GetRequest, out *message
 		return fmt.Errorf("groupcache: failed to read the response: %w", err)
 	}
 	return proto.Unmarshal(body, out)
+}
+
+// request sends a GET for a path below the base path.
+func (p *httpPeer) request(ctx context.Context, path string) (*http.Response, error) {
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, p.url+path, nil)
+	if err != nil {
+		return nil, err
+	}
+	if p.token != "" {
+		request.Header.Set("Authorization", "Bearer "+p.token)
+	}
+	return p.transport(ctx).RoundTrip(request)
+}
+
+// roundTripper returns what sends requests in groupcache's protocol.
+func (p *HTTPPool) roundTripper(ctx context.Context) http.RoundTripper {
+	switch {
+	case p.Transport != nil:
+		return p.Transport(ctx)
+	case p.usesNode() && (p.hasTLS() || len(p.opts.Node.Secret) > 0): // only the node can encrypt
+		return hook.Of(p.node)
+	}
+	return http.DefaultTransport
 }

@@ -58,10 +58,10 @@ func dropWhenLate(ctx context.Context) *time.Timer {
 	})
 }
 
-// loadAlone is load for a group without peers. Once there is a pool, its node keeps the values.
+// loadAlone is load for a group without peers. While the pool's node caches, it keeps nothing.
 func (g *Group) loadAlone(ctx context.Context, key string) (node.Value, error) {
 	v, err := g.load(ctx, key)
-	if g.pooled.Load() != nil {
+	if !g.keepsAlone() {
 		v.TTL = notKept
 	}
 	return v, err

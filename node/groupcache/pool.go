@@ -3,8 +3,6 @@ package groupcache
 import (
 	"cmp"
 	"context"
-	"errors"
-	"fmt"
 	"maps"
 	"net/http"
 	"net/url"
@@ -15,6 +13,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/internal/access"
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/internal/groupcachehook"
 	"github.com/p2pcache/p2pcache/transport"
@@ -40,7 +39,6 @@ type HTTPPool struct {
 	setting  sync.Mutex // held by Set
 	peers    atomic.Pointer[peerRing]
 	nodeAsks atomic.Bool // the node can ask the peers, so that no httpPeer has to
-	unlisted atomic.Bool // the list of peers lacks this process, so no write reaches it
 
 	warnUnencrypted sync.Once
 }
@@ -86,14 +84,15 @@ func NewHTTPPoolOpts(self string, o *HTTPPoolOptions) *HTTPPool {
 		p.opts = *o
 	}
 	p.opts.BasePath = cmp.Or(p.opts.BasePath, defaultBasePath)
-	p.peers.Store(p.newPeerRing(nil))
+	p.peers.Store(p.newPeerRing(nil, nil))
 	RegisterPeerPicker(func() PeerPicker { return p })
 	var reachable bool
 	p.self, reachable = p.memberAt(self)
 	p.node = must(node.New(p.nodeConfig(self, reachable)))
+	hook.Of(p.node).HandleMessages(mailbox, p.receive)
 	registerPool(p)
 	p.nodeAsks.Store(true) // it may Join others
-	go p.countServed()
+	go p.upkeep()
 	return p
 }
 
@@ -109,32 +108,18 @@ func (p *HTTPPool) nodeConfig(self string, reachable bool) node.Config {
 		cfg.Advertise = p.self
 	}
 	cfg.BasePath = p.opts.BasePath
-	own := []string{hostOf(self)}
-	groupcachehook.Use(&cfg, func() []string { return slices.Concat(own, p.peers.Load().hosts) })
-	groupcachehook.UseCopiesCheck(&cfg, p.checkCopies)
+	groupcachehook.Use(&cfg, poolHooks{p, hostOf(self)})
 	return cfg
 }
 
-// checkCopies fails while the pool fetches from other processes in groupcache's protocol. Its node
-// does not know the copies that result.
-func (p *HTTPPool) checkCopies() error {
-	var cause string
-	switch ring := p.peers.Load(); {
-	case p.unlisted.Load():
-		cause = "this process is not in its own list of peers"
-	case len(ring.urls) < 2:
-		return nil
-	case p.Context != nil:
-		cause = "HTTPPool.Context is set"
-	case p.nodeAsks.Load():
-		return nil
-	case !ring.nodes:
-		cause = "a peer URL is not http://host:port, or https://host:port with TLS in HTTPPoolOptions.Node"
-	default:
-		cause = "HTTPPool.Transport is set"
-	}
-	return fmt.Errorf("groupcache: %w: a write cannot reach all copies, because %s", errors.ErrUnsupported, cause)
+// poolHooks implements groupcachehook.Pool. Its methods would otherwise be exported.
+type poolHooks struct {
+	*HTTPPool
+	host string // of this process's URL
 }
+
+// Hosts implements groupcachehook.Pool.
+func (p poolHooks) Hosts() []string { return append([]string{p.host}, p.peers.Load().hosts...) }
 
 func (p *HTTPPool) requestContext(r *http.Request) context.Context {
 	if p.Context == nil {
@@ -152,16 +137,30 @@ func (p *HTTPPool) Node() *node.Node { return p.node }
 func (p *HTTPPool) Set(peers ...string) {
 	p.setting.Lock()
 	defer p.setting.Unlock()
-	ring := p.newPeerRing(peers)
+	previous := p.peers.Load().listed
+	ring := p.newPeerRing(peers, previous)
 	p.peers.Store(ring)
-	var members []string // of the node's cluster; if empty, the node is alone
-	_, listed := ring.urls[p.self]
-	if listed && ring.nodes && p.Transport == nil {
-		members = slices.Collect(maps.Keys(ring.urls))
+	var seeds []string // of the node's cluster; if empty, the node is alone
+	if ring.listed[p.self] != nil && ring.nodes && p.Transport == nil {
+		seeds = slices.Collect(maps.Keys(ring.listed))
 	}
-	err := p.node.SetPeers(members...)
-	p.nodeAsks.Store(len(members) > 0 && err == nil)
-	p.unlisted.Store(len(peers) > 0 && !listed)
+	err := p.node.SetPeers(seeds...)
+	p.nodeAsks.Store(len(seeds) > 0 && err == nil)
+	for name, peer := range previous {
+		if ring.listed[name] == nil && peer.stopWatch != nil {
+			peer.stopWatch()
+		}
+	}
+	for _, peer := range ring.others {
+		if peer.stopWatch == nil && p.nodeAsks.Load() {
+			peer.startWatch()
+		}
+	}
+	if !maps.Equal(previous, ring.listed) { // a peer that has gone may have made writes fail
+		for _, g := range allGroups() {
+			g.fetched.purge()
+		}
+	}
 }
 
 // PickPeer implements [PeerPicker]. Ownership also depends on the group's name, so a [Group] may
@@ -174,8 +173,8 @@ func (p *HTTPPool) owns(group, key string) bool {
 	return len(owners) == 0 || owners[0].Name == p.node.Self().Name
 }
 
-// ServeHTTP implements [http.Handler]. It answers peers from memory or by calling the [Getter], and
-// never forwards a request. The package documentation says who may write.
+// ServeHTTP implements [http.Handler]. It answers peers from memory, by calling the [Getter], or by
+// asking the member that owns the key. The package documentation says who may write.
 func (p *HTTPPool) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	path, ok := strings.CutPrefix(r.URL.EscapedPath(), p.opts.BasePath)
 	if ok || strings.HasPrefix(path, transport.Prefix) { // anyone may read values, but not the admin pages
@@ -204,11 +203,17 @@ func isGet(r *http.Request) bool {
 	return r.Method == http.MethodGet && r.Header.Get("Gocache-Hop") == "" && r.Header.Get("Upgrade") == ""
 }
 
-// countServed keeps the Stats of all groups up to date.
-func (p *HTTPPool) countServed() {
+// upkeep keeps the Stats of all groups up to date, and frees fallback caches that no Get visits.
+func (p *HTTPPool) upkeep() {
 	for range time.Tick(time.Second) {
+		ring, view := p.peers.Load(), hook.Of(p.node).View()
+		isOutside := func(peer *listedPeer) bool { return !slices.Contains(view.Members, peer.name) }
+		ring.isInView.Store(!slices.ContainsFunc(ring.others, isOutside))
 		for _, g := range allGroups() {
 			g.countServed()
+			if g.pool.Load() != nil {
+				g.noteView(view)
+			}
 		}
 	}
 }

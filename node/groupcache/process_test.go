@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/groupcache"
 )
@@ -35,7 +36,8 @@ type program struct {
 	Token  string   // the pool's ClientToken, if it is mounted at a path of its own
 	Secret string   // likewise its Secret
 
-	Context bool // set HTTPPool.Context
+	Context  bool // set HTTPPool.Context
+	Cuttable bool // it has the page /cut, if it is mounted at a path of its own
 }
 
 const environment = "GROUPCACHE_PROGRAM"
@@ -63,6 +65,11 @@ func (p program) run() error {
 		if key == "missing" {
 			return errMissing
 		}
+		if path, ok := strings.CutPrefix(key, "file "); ok {
+			path, _, _ = strings.Cut(path, "#")
+			content, err := os.ReadFile(path)
+			return errors.Join(err, dest.SetBytes(content))
+		}
 		if length, err := strconv.Atoi(key); err == nil {
 			return dest.SetBytes(make([]byte, length))
 		}
@@ -85,6 +92,12 @@ func (p program) run() error {
 	if !p.Gossip {
 		pool.Set(p.Peers...)
 	}
+	handlePages(pool, group)
+	return errors.Join(err, http.Serve(listener, handler))
+}
+
+// handlePages registers the pages by which a test controls the program.
+func handlePages(pool *groupcache.HTTPPool, group *groupcache.Group) {
 	http.HandleFunc("/get", func(w http.ResponseWriter, r *http.Request) {
 		var value string
 		err := group.Get(r.Context(), r.FormValue("key"), groupcache.StringSink(&value))
@@ -96,6 +109,10 @@ func (p program) run() error {
 	http.HandleFunc("/remove", func(w http.ResponseWriter, r *http.Request) {
 		g, _ := pool.Node().Group(group.Name())
 		fmt.Fprint(w, g.Remove(r.Context(), r.FormValue("key")))
+	})
+	http.HandleFunc("/purge", func(w http.ResponseWriter, r *http.Request) {
+		g, _ := pool.Node().Group(group.Name())
+		fmt.Fprint(w, g.Purge(r.Context()))
 	})
 	http.HandleFunc("/write", func(w http.ResponseWriter, r *http.Request) {
 		g, _ := pool.Node().Group(group.Name())
@@ -109,9 +126,9 @@ func (p program) run() error {
 	})
 	http.HandleFunc("/state", func(w http.ResponseWriter, _ *http.Request) {
 		group.CacheStats(groupcache.MainCache) // brings Stats up to date
-		json.NewEncoder(w).Encode(state{group.Stats, group.CacheStats(groupcache.HotCache), pool.Node().Stats(), pool.Node().Self().GossipAddr})
+		json.NewEncoder(w).Encode(state{group.Stats, group.CacheStats(groupcache.HotCache), pool.Node().Stats(), pool.Node().Self().GossipAddr,
+			hook.Of(pool.Node()).View()})
 	})
-	return errors.Join(err, http.Serve(listener, handler))
 }
 
 // writesThatSucceed makes each kind of write, for keys of all owners.
@@ -138,6 +155,7 @@ type state struct {
 	Hot    groupcache.CacheStats
 	Node   node.Stats
 	Gossip string
+	View   hook.View
 }
 
 // serve makes the pool, and returns what serves it beside the program's own pages.
@@ -160,6 +178,9 @@ func (p program) serve() (*groupcache.HTTPPool, http.Handler) {
 	options := &groupcache.HTTPPoolOptions{BasePath: p.Mount}
 	if p.Gossip {
 		options.Node = node.Config{Gossip: "127.0.0.1:0", GossipProfile: node.GossipLocal()}
+	}
+	if p.Cuttable {
+		useCuttableNetwork(&options.Node)
 	}
 	options.Node.ClientToken = p.Token
 	if p.Secret != "" {

@@ -59,11 +59,12 @@ func (g *Group) CacheStats(which CacheType) CacheStats {
 	if !g.keeps || which != MainCache && which != HotCache {
 		return CacheStats{}
 	}
-	main, fetched := statsOf(g.main()), statsOf(g.fetched.made.Load())
+	main, alone, fetched := statsOf(g.pooled()), statsOf(g.alone.made.Load()), statsOf(g.fetched.made.Load())
 	hits, hotHits := g.Stats.CacheHits.Get(), g.hotHits.Load()
 	s := CacheStats{
-		Bytes: main.Owned.Bytes, Items: int64(main.Owned.Entries), Evictions: int64(main.Evictions),
-		Gets: hits + g.Stats.Loads.Get() + g.Stats.LoadsDeduped.Get(), Hits: hits - hotHits,
+		Bytes: main.Owned.Bytes + alone.Owned.Bytes, Items: int64(main.Owned.Entries + alone.Owned.Entries),
+		Evictions: int64(main.Evictions + alone.Evictions),
+		Gets:      hits + g.Stats.Loads.Get() + g.Stats.LoadsDeduped.Get(), Hits: hits - hotHits,
 	}
 	if which == HotCache {
 		return CacheStats{
@@ -84,7 +85,7 @@ func statsOf(g *node.Group) node.GroupStats {
 
 // countServed adds to Stats what peers have asked the node for since the last call.
 func (g *Group) countServed() {
-	served := int64(statsOf(g.pooled.Load()).Served)
+	served := int64(statsOf(g.pooled()).Served)
 	g.Stats.countServed(served-g.served.Swap(served), g.forPeers.loads.Swap(0))
 }
 

@@ -69,11 +69,10 @@ func startNode(t *testing.T, group string) (*node.Node, *node.Group) {
 	return n, g
 }
 
-func TestGroupcacheAndANodeFetchFromEachOther(t *testing.T) {
+func TestGroupcacheFetchesFromANode(t *testing.T) {
 	p := startPool(t)
 	t.Run("the pool from the node", func(t *testing.T) { poolFetches(t, p) })
-	t.Run("the node from the pool", func(t *testing.T) { nodeFetches(t, p) })
-	t.Run("each from the other", func(t *testing.T) { bothFetch(t, p) })
+	t.Run("not the node from the pool", func(t *testing.T) { nodeLoads(t, p) })
 }
 
 func poolFetches(t *testing.T, p *pool) {
@@ -95,32 +94,9 @@ func poolFetches(t *testing.T, p *pool) {
 	}
 }
 
-func nodeFetches(t *testing.T, p *pool) {
-	group := p.newGroup("fetched-from-pool").Name()
-	n, g := startNode(t, group)
-	p.Set(p.url)
-	if err := n.SetPeers(p.url); err != nil {
-		t.Fatal(err)
-	}
-	fetched := 0
-	for _, key := range keys {
-		if n.Owners(group, key, 1)[0].HTTPAddr == n.Self().HTTPAddr {
-			continue
-		}
-		fetched++
-		if v, err := g.Get(t.Context(), key); err != nil || string(v.Data) != "pool's "+key {
-			t.Errorf("the node got %q of key %q, %v", v.Data, key, err)
-		}
-	}
-	if fetched == 0 {
-		t.Error("the node owns all keys: none was fetched")
-	}
-}
-
-// The pool's ring names the node as the owner of all keys, and the node's ring names the pool as
-// the owner of some. The node must not ask the pool in turn: both would wait for each other.
-func bothFetch(t *testing.T, p *pool) {
-	group := p.newGroup("fetched-from-each-other").Name()
+// A node talks only to the members of its view, so it loads what the listed pool would own.
+func nodeLoads(t *testing.T, p *pool) {
+	group := p.newGroup("loaded-by-node").Name()
 	n, g := startNode(t, group)
 	p.Set("http://" + n.Self().HTTPAddr)
 	if err := n.SetPeers(p.url); err != nil {
