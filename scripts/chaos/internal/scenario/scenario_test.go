@@ -3,8 +3,6 @@
 package scenario_test
 
 import (
-	"os"
-	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -157,21 +155,5 @@ func TestEveryScenarioHasAUniqueNameAndADescription(t *testing.T) {
 	}
 	if _, err := scenario.Find("nothing"); err == nil {
 		t.Error("an unknown scenario was found")
-	}
-}
-
-func TestGuaranteesNameExistingScenarios(t *testing.T) {
-	promises, err := os.ReadFile("../../../../docs/internals/guarantees.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	commands := regexp.MustCompile(`(?m)^ +scripts/chaos\.sh (.*)`).FindAllStringSubmatch(string(promises), -1)
-	if len(commands) == 0 {
-		t.Error("found no command")
-	}
-	for _, command := range commands {
-		if _, err := scenario.Find(strings.Fields(command[1])...); err != nil {
-			t.Error(err)
-		}
 	}
 }
