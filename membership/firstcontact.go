@@ -116,7 +116,7 @@ func (f firstContact) logFailure(ctx context.Context) {
 	}
 	f.c.awaitSettled(ctx)
 	if err := f.check(ctx); err != nil {
-		f.c.log.once("no cluster", logEvent{level: zerolog.ErrorLevel, text: "cannot form a cluster; serving standalone and retrying", err: err})
+		f.c.log.once("no cluster", logEvent{level: zerolog.ErrorLevel, text: "cannot form a cluster; retrying", err: err})
 	}
 }
 

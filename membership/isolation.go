@@ -44,7 +44,7 @@ func (c *Cluster) Isolation() (_ Isolation, isolated bool) {
 	isAlone := c.isAlone()
 	if unreached := c.unreached.Load(); unreached != nil && c.table.size() > 1 {
 		found := *unreached
-		found.Critical = isAlone // then it serves standalone beside the others
+		found.Critical = isAlone // then it cannot use the others either
 		return found, true
 	}
 	if !isAlone {
@@ -53,9 +53,12 @@ func (c *Cluster) Isolation() (_ Isolation, isolated bool) {
 	return c.addressBook.joinState().isolation()
 }
 
-// IsRejected reports whether the last attempt to join has failed because a seed rejected this
-// member, for example for its key or its label.
-func (c *Cluster) IsRejected() bool { return isRejection(c.addressBook.joinState().err) }
+// IsRejected reports whether a seed has rejected this member, for example for its key or its label:
+// at its last attempt to join, or within 30 s. So one attempt that times out changes nothing.
+func (c *Cluster) IsRejected() bool {
+	s := c.addressBook.joinState()
+	return isRejection(s.err) || time.Since(s.rejectedAt) < seedGrace
+}
 
 func nameTaken(self, claimant Member) Isolation {
 	remedy := "give each member a unique name, or stop the other member"
@@ -80,6 +83,7 @@ type seedAttempt struct {
 // joinState is what a member without others on the ring knows of its attempts to join.
 type joinState struct {
 	firstJoinAt time.Time
+	rejectedAt  time.Time
 	err         error      // the most telling error of the seeds, which may be an invalid one
 	answered    bool       // another member has answered at a seed
 	isOwnSeed   bool       // so this may be the first member of its cluster
@@ -104,7 +108,7 @@ func (s joinState) isolation() (_ Isolation, isolated bool) {
 		return Isolation{}, false
 	}
 	found := Isolation{
-		Cause:  "cannot join the cluster, so this member serves standalone: " + printable(s.err.Error(), maxLoggedError),
+		Cause:  "cannot join the cluster: " + printable(s.err.Error(), maxLoggedError),
 		Remedy: seedRemedy(s.err),
 	}
 	isStarting := time.Since(s.firstJoinAt) < seedGrace
@@ -114,7 +118,7 @@ func (s joinState) isolation() (_ Isolation, isolated bool) {
 	case s.company == lastLeft: // the cluster was scaled down to this member
 		return Isolation{}, false
 	case s.company == lastFailed: // nobody can tell a crash of the others from a partition
-		found.Cause = "lost contact with all other members, so this member serves standalone: " + printable(s.err.Error(), maxLoggedError)
+		found.Cause = "lost contact with all other members: " + printable(s.err.Error(), maxLoggedError)
 		found.Remedy = "restart the other members, or repair the network between them and this member"
 	case s.isOwnSeed && isStarting && !errors.Is(s.err, seedfault.ErrMemberHTTP):
 		return Isolation{}, false
@@ -150,6 +154,9 @@ func (b *addressBook) noteAttempt(s seed, attempt seedAttempt) {
 	defer b.mu.Unlock()
 	b.attempts[s] = attempt
 	b.isOwnSeed = b.isOwnSeed || attempt.hasSelf
+	if isRejection(attempt.err) {
+		b.rejectedAt = time.Now()
+	}
 }
 
 // noteContact records why no cluster has formed although a seed has answered, or nil.
@@ -179,7 +186,10 @@ func (b *addressBook) noteCompanyLocked(diff []change) {
 func (b *addressBook) joinState() joinState {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	state := joinState{firstJoinAt: b.firstJoinAt, err: b.invalid, isOwnSeed: b.isOwnSeed, noCluster: b.noCluster, company: b.company}
+	state := joinState{
+		firstJoinAt: b.firstJoinAt, rejectedAt: b.rejectedAt, err: b.invalid,
+		isOwnSeed: b.isOwnSeed, noCluster: b.noCluster, company: b.company,
+	}
 	for _, s := range b.seeds {
 		attempt, tried := b.attempts[s]
 		switch {

@@ -137,6 +137,7 @@ type addressBook struct {
 	attempts    map[seed]seedAttempt
 	invalid     error
 	firstJoinAt time.Time
+	rejectedAt  time.Time // when a seed last rejected this member
 	isOwnSeed   bool
 	noCluster   *Isolation
 	company     company

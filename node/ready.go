@@ -14,12 +14,13 @@ import (
 // check behind /readyz?strict. It is fast, and does not use the network. A member that is not ready
 // still serves calls as well as it can.
 //
-// A new member is ready once it is in a cluster, or after 15 s without one. A member without a
-// majority is ready, because it reads through. Ready fails
+// A new member is ready once it is in a cluster, or after 15 s without one. If it has no seed but
+// itself, it is ready at once. A member without a majority is ready, because it reads through.
+// Ready fails
 //
 //   - from the start of [Node.Leave], and with [ErrClosed] once the node is closed;
-//   - if the member has never been in a cluster, and a seed rejects its Secret or Cluster, or does
-//     not resolve;
+//   - if the member has never been in a cluster, and a seed rejects its Secret or Cluster, or a
+//     seed does not resolve and the member is no seed itself;
 //   - while the cluster has fewer members than [Config.MinMembers];
 //   - if the member has lost its name or its address;
 //   - if it sees live members by gossip, but has been unable to send a request to any of them for
@@ -81,8 +82,11 @@ func (n *Node) checkMistakes() error {
 // checkNew is Ready for a member that has never been in a cluster.
 func (n *Node) checkNew(s authority.Status) error {
 	p, isIsolated := n.isolationProblem()
-	isMistake := s.HasUnresolvedSeed || (n.cluster != nil && n.cluster.IsRejected())
+	// The name of another seed may appear only once this one is ready.
+	isMistake := (s.HasUnresolvedSeed && !s.IsSeed) || (n.cluster != nil && n.cluster.IsRejected())
 	switch {
+	case s.IsSolitary && !isIsolated: // calls wait for its founding
+		return nil
 	case !isMistake && time.Since(n.started) >= readyAfter:
 		return nil
 	case isIsolated:

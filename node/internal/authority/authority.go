@@ -223,6 +223,9 @@ func (n *Node) publishLocked(now view.Time) {
 		n.cfg.Recheck.Announce()
 		n.hasWritten.Store(false)
 	}
+	if !isNewIdentity && next.Cleared == 0 && old.Cleared > 0 { // it served only for lack of seeds
+		n.hadLease = false
+	}
 	hasChanged := isNewIdentity || next.Cleared != old.Cleared || len(next.History) != len(old.History) ||
 		next.History.Last() != old.History.Last()
 	if hasChanged {

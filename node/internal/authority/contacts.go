@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/membership/view"
@@ -27,7 +28,7 @@ type contacts struct {
 	isStatic     bool
 
 	seen     map[uint64]bool // the processes that gossip has listed, and that may still matter
-	watchers map[view.ID]context.CancelFunc
+	watchers map[view.ID]watcher
 }
 
 // seedAddrs returns the seeds for view.Node.SetContacts. self is this member's address.
@@ -178,27 +179,45 @@ func (n *Node) watchLocked() {
 	members := n.machine.Watched()
 	first, _ := slices.BinarySearchFunc(members, n.profile.Name, func(m view.Member, name string) int { return cmp.Compare(m.Name, name) })
 	old := n.contacts.watchers
-	n.contacts.watchers = make(map[view.ID]context.CancelFunc)
+	n.contacts.watchers = make(map[view.ID]watcher)
 	for i := range min(len(members), maxWatched) {
 		m := members[(first+i)%len(members)]
-		stop := old[m.ID]
-		if stop == nil {
-			stop = n.watch(m)
+		w, ok := old[m.ID]
+		if !ok {
+			w = n.watch(m)
 		}
-		n.contacts.watchers[m.ID] = stop
+		n.contacts.watchers[m.ID] = w
 		delete(old, m.ID)
 	}
-	for _, stop := range old {
-		stop()
+	for _, w := range old {
+		w.stop()
 	}
 }
 
-func (n *Node) watch(m view.Member) (stop context.CancelFunc) {
+// watcher waits for the exit of a member.
+type watcher struct {
+	member  view.Member
+	started time.Time
+	stop    context.CancelFunc
+}
+
+// rewatchLocked connects again to a member whose address another process claims. If its host was
+// lost, the open connection ends only by a keepalive, which takes long.
+func (n *Node) rewatchLocked(claimant view.Peer) {
+	for id, w := range n.contacts.watchers {
+		if w.member.Addr == claimant.Addr && id.Process != claimant.ID.Process && time.Since(w.started) > n.cfg.Term {
+			w.stop()
+			n.contacts.watchers[id] = n.watch(w.member)
+		}
+	}
+}
+
+func (n *Node) watch(m view.Member) watcher {
 	ctx, stop := context.WithCancel(n.cfg.Context)
 	n.cfg.Tasks.Go(func() {
 		if n.cfg.Peers.AwaitExit(ctx, m) == nil {
 			n.input(func(now view.Time) { n.machine.Exited(now, m.ID) })
 		}
 	})
-	return stop
+	return watcher{m, time.Now(), stop}
 }

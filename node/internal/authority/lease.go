@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -211,7 +212,7 @@ func (n *Node) setFoundAfterLocked() {
 type Status struct {
 	MinMembers int
 	Suspension error // see Suspend
-	HadLease   bool  // the process has served at some time
+	HadLease   bool  // the process has served, and not just alone before it got its seeds
 
 	// WaitingFor has the members of its last view that neither answer nor are known to be dead.
 	WaitingFor []view.Member
@@ -223,6 +224,7 @@ type Status struct {
 	SilentSeeds       []string
 	IsSeed            bool
 	HasUnresolvedSeed bool
+	IsSolitary        bool // it has no seed but itself
 }
 
 // Status returns the member's status.
@@ -233,12 +235,14 @@ func (n *Node) Status() Status {
 	if n.machine == nil || n.machine.Lease() > n.clock(time.Now()) {
 		return s
 	}
+	isOther := func(addr string) bool { return addr != n.profile.Addr }
+	s.IsSolitary = !slices.ContainsFunc(n.contacts.seedAddrs(n.profile.Addr), isOther)
 	s.WaitingFor, s.Since = n.machine.Missing(), n.started.Add(n.machine.LackingSince())
 	for _, seed := range n.contacts.seeds.All {
 		s.IsSeed = s.IsSeed || seed.IsSelf
 		s.HasUnresolvedSeed = s.HasUnresolvedSeed || seed.Addr == ""
 		if !seed.IsSelf && !n.machine.Answers(seed.HTTPAddr) {
-			s.SilentSeeds = append(s.SilentSeeds, cmp.Or(seed.Addr, "a name that does not resolve"))
+			s.SilentSeeds = append(s.SilentSeeds, cmp.Or(seed.Addr, "a seed that is invalid or does not resolve"))
 		}
 	}
 	return s

@@ -74,7 +74,12 @@ func (n *Node) Receive(data []byte) (answers []byte, err error) {
 		if err != nil {
 			return nil, err
 		}
-		out := n.inputFor(func(now view.Time) { n.machine.Step(now, m) })
+		out := n.inputFor(func(now view.Time) {
+			n.machine.Step(now, m)
+			if m.Hello != nil {
+				n.rewatchLocked(m.From)
+			}
+		})
 		n.send(slices.DeleteFunc(out, func(next view.Message) bool {
 			if next.IsAnswer() {
 				replies = append(replies, next)
