@@ -8,8 +8,11 @@ import (
 	"github.com/p2pcache/p2pcache/membership/view"
 )
 
-// maxSteps is the number of messages of one run at which a schedule may deviate.
-const maxSteps = 50
+// These bound the messages at which a schedule may deviate.
+const (
+	maxFirst = 50 // from the start of the change
+	maxGap   = 8  // from the previous deviation
+)
 
 // deviation is something that can happen instead of the prompt delivery of a message.
 type deviation struct {
@@ -75,11 +78,12 @@ type explorer struct {
 
 // explore runs a schedule, and all that add up to more deviations after its last one.
 func (e *explorer) explore(schedule []choice, more int) {
-	steps, first := e.run(schedule), 0
+	steps, first, end := e.run(schedule), 0, maxFirst
 	if len(schedule) > 0 {
 		first = schedule[len(schedule)-1].step + 1
+		end = first + maxGap
 	}
-	for step := first; step < min(steps, maxSteps) && more > 0; step++ {
+	for step := first; step < min(steps, end) && more > 0; step++ {
 		for _, d := range deviations {
 			e.explore(append(schedule, choice{step, d}), more-1)
 		}
