@@ -186,6 +186,7 @@ func (n *Node) standing() Standing {
 	return Standing{
 		Cluster: v.Cluster, Number: v.Number, Born: v.Born, Size: len(v.Members), Leader: n.leaderPeer(),
 		Established: n.isEstablished(),
+		HasPast:     n.IsFounded() || n.former != nil,
 		Working:     n.isWorking() && n.now < n.until,
 		Stuck:       !n.isWorking() && n.now > max(n.granted, n.awake)+excludeTerms*n.term,
 		Applying:    n.isApplying(),
@@ -201,6 +202,8 @@ func (s Standing) outranks(other Standing) bool {
 		return true
 	case s.Established != other.Established:
 		return s.Established
+	case s.HasPast != other.HasPast: // a tentative cluster may have entries, and a new process has none
+		return s.HasPast
 	case s.Established && s.Stuck != other.Stuck:
 		return other.Stuck
 	case s.Established && s.Size != other.Size:

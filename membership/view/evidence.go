@@ -81,7 +81,10 @@ func (n *Node) Missing() []Member {
 	if n.now < n.Lease() {
 		return nil
 	}
-	return slices.DeleteFunc(n.Watched(), func(m Member) bool { return n.Answers(m.Addr) })
+	return slices.DeleteFunc(n.Watched(), func(m Member) bool {
+		hasRejoined := !n.IsFounded() && n.view.hasProcess(m.ID.Process) // so nobody greets it
+		return hasRejoined || n.Answers(m.Addr)
+	})
 }
 
 // bury records evidence. A process that is wrongly declared dead makes it true.

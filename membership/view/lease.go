@@ -75,7 +75,16 @@ func (n *Node) Lease() Time {
 
 // LackingSince returns since when the process has run without a lease. It is meaningless while the
 // process has one.
-func (n *Node) LackingSince() Time { return max(n.Lease(), n.ended, n.awake) }
+func (n *Node) LackingSince() Time { return max(n.confirmedUntil(), n.ended, n.awake) }
+
+// confirmedUntil is like Lease, but also counts the rounds of a member that has drained. That one no
+// longer serves, but lacks nothing while its cluster works.
+func (n *Node) confirmedUntil() Time {
+	if n.drained && n.until != Forever {
+		return n.until
+	}
+	return n.Lease()
+}
 
 // Suspended reports that the clock may have stood still since the last input, as it does while a
 // machine is suspended. That ends the lease.
@@ -178,7 +187,8 @@ func (n *Node) onBeat(b *Beat) {
 
 func (n *Node) onAck(from Peer, a *Ack) {
 	f := n.followers[from.ID]
-	if a.Beat < max(f.beat, n.voidUntil) || a.Beat > n.beatAt {
+	isLate := n.now > a.Beat+leaseTerms*n.term // it yields no lease, so the member counts as silent
+	if isLate || a.Beat < max(f.beat, n.voidUntil) || a.Beat > n.beatAt {
 		return
 	}
 	f.heard, f.beat, f.stamp, f.isOwed = n.now, a.Beat, a.Stamp, true

@@ -66,6 +66,7 @@ type Standing struct {
 	Leader  Peer
 
 	Established bool `json:",omitzero"` // see Node.isEstablished
+	HasPast     bool `json:",omitzero"` // the process serves, or has been in a cluster that did
 	Working     bool `json:",omitzero"` // its lease rounds succeed
 	Stuck       bool `json:",omitzero"` // they have failed for a long time
 	Applying    bool `json:",omitzero"` // the process has asked to join another cluster

@@ -278,7 +278,7 @@ func (n *Node) renew() {
 // restart replaces the history by that of another cluster, whose last view has this identity.
 func (n *Node) restart(h History) {
 	n.history, n.view = nil, nil
-	n.lease = lease{ended: max(n.ended, min(n.Lease(), n.now))}
+	n.lease = lease{ended: max(n.ended, min(n.confirmedUntil(), n.now))}
 	n.progress, n.leader = progress{}, leader{}
 	n.applied, n.isUsed, n.isTentative, n.witnessed = application{}, false, false, false
 	for i, v := range h {

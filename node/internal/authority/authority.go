@@ -325,7 +325,7 @@ func (n *Node) AwaitOpen(ctx context.Context) (v *peers.View, ok bool) {
 		v = n.cfg.Peers.View()
 		return v.IsOpen && n.IsClean(v)
 	})
-	return v, ok
+	return v, ok && ctx.Err() == nil
 }
 
 // ID returns the member's identity. It changes when the member is excluded, or loses a merge.
