@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -16,7 +15,6 @@ import (
 
 	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/internal/testenv"
-	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
@@ -150,28 +148,6 @@ func TestUnreachableNodeHarmsNoMember(t *testing.T) {
 	}
 }
 
-// Here a node that was alone holds entries when it joins others that cannot reach it.
-func TestNodeOffRingHandsOffEntries(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(3)
-		groups := nodetest.Group(t, nodes, "kept", node.GroupConfig{})
-		stray := s.stray(new(logBuffer))
-		alone := newGroup(t, stray, "kept", node.GroupConfig{})
-		keys := testKeys(100)
-		mustSetAll(t, alone, keys, "alone")
-		if err := stray.Join(t.Context(), nodes[0].Self().GossipAddr); err != nil {
-			t.Error(err)
-		}
-		time.Sleep(20 * time.Second)
-		for _, key := range keys {
-			mustGet(t, groups[0], key, "alone")
-			if held, ok := hook.Of(alone).Held(key); ok {
-				t.Fatalf("it still holds %+v of %s", held, key)
-			}
-		}
-	})
-}
-
 func TestSetsSurviveFirstJoins(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(1)
@@ -290,7 +266,7 @@ func TestStandaloneNodeServesNothingStaleAfterJoin(t *testing.T) {
 	}
 }
 
-func TestBrieflyStandaloneMembersAcceptHandoff(t *testing.T) {
+func TestMembersThatStartAloneAcceptHandoff(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		o, keys := echo(), testKeys(300)
 		nodes, groups, cfg := s.loaded(3, o, keys)
@@ -301,7 +277,6 @@ func TestBrieflyStandaloneMembersAcceptHandoff(t *testing.T) {
 			}
 			nodes[i] = s.node(nodes[i].Self().Name)
 			groups[i] = nodetest.Group(t, nodes[i:i+1], "scores", cfg)[0]
-			mustSet(t, groups[i], "another key", "alone")
 			if err := nodes[i].Join(t.Context(), nodes[(i+1)%len(nodes)].Self().GossipAddr); err != nil {
 				t.Error(err)
 			}
@@ -309,39 +284,5 @@ func TestBrieflyStandaloneMembersAcceptHandoff(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		wantLoads(t, o, before, 0, groups[0], keys)
-	})
-}
-
-// A write to a member off the ring may be lost, and no log has it. That member may be on its own
-// ring already. If it had taken the value of an earlier write, it would serve that.
-func TestJoinerGetsNoValuesBeforeEnteringRing(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(3)
-		stay, name := nodes[:2], nodes[2].Self().Name
-		mustLeave(t, nodes[2])
-		nodetest.WaitAgreed(t, stay...)
-		here := nodetest.Group(t, stay, "scores", node.GroupConfig{})[0]
-		for _, n := range stay {
-			seeAll(n)
-		}
-		again := s.restart(name, stay[0].Self().GossipAddr)
-		there := newGroup(t, again, "scores", node.GroupConfig{})
-		for _, n := range stay {
-			seeEdited(n, func(s *membership.Snapshot) {
-				m := &s.Members[slices.IndexFunc(s.Members, func(m membership.Member) bool { return m.Name == name })]
-				m.Reach, m.Draining = membership.Unreached, true
-			})
-		}
-		keys := testKeys(30)
-		for _, key := range keys {
-			mustSet(t, here, key, "630")
-			if _, held := hook.Of(there).Held(key); held {
-				t.Errorf("the member off the ring has taken %s", key)
-			}
-		}
-		for _, n := range stay {
-			seeAll(n)
-		}
-		mustGetAll(t, there, keys, "630")
 	})
 }

@@ -189,9 +189,9 @@ func TestProblemsAreBoundedAndPrintableWhateverIsAdded(t *testing.T) {
 	}
 }
 
-func TestProblemsListPendingOrAbandonedInvalidations(t *testing.T) {
+func TestProblemsListPendingInvalidations(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
-		nodes, _ := s.fixedPeers(2) // without gossip, nobody replaces the owner
+		nodes, _ := s.fixedPeers(2) // neither is a majority
 		n, g := nodes[0], outdated(t, nodes, 1)[0]
 		key := ownedBy(nodes[1], "rows", 1)[0]
 		s.delayRequestsTo(nodes[1], time.Hour)
@@ -201,41 +201,20 @@ func TestProblemsListPendingOrAbandonedInvalidations(t *testing.T) {
 		want := node.Problem{Kind: node.ProblemInvalidationsFailing, Subject: "rows", Message: "1 pending"}
 		wantListed(t, n, want)
 		time.Sleep(2 * time.Minute)
-		want.Critical, want.Message = true, "will not be retried"
 		wantListed(t, n, want)
-		time.Sleep(5 * time.Minute)
+		s.delayRequestsTo(nodes[1], 0)
+		time.Sleep(20 * time.Second)
 		wantNotListed(t, n, want.Kind)
 	})
 }
 
-func hostIP(host int) netip.Addr { return netip.AddrFrom4([4]byte{10, 0, 0, byte(host)}) }
-
-func seedAt(host int) string { return netip.AddrPortFrom(hostIP(host), 7946).String() }
-
-// memberOn starts a member on a host of its own. It has joined nobody.
-func (s simulation) memberOn(host int, edits ...func(*node.Config)) *node.Node {
-	s.t.Helper()
-	network := s.net.Host(hostIP(host))
-	_, listener, err := network.Listen(netip.AddrPortFrom(hostIP(host), 9999))
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	cfg := node.Config{Name: fmt.Sprint("m", host), Listener: listener, Gossip: seedAt(host), Secret: []byte("shared secret")}
-	machineOf(&cfg).Gossip = network
-	machineOf(&cfg).Dial = func(ctx context.Context, _, addr string) (net.Conn, error) {
-		return network.Dial(ctx, netip.MustParseAddrPort(addr))
-	}
-	for _, edit := range edits {
-		edit(&cfg)
-	}
-	return newNode(s.t, cfg)
-}
-
 // wantClusterProblem checks that a member has exactly one problem, whose message and remedy have
-// the words of want.
+// the words of want. The lack of a quorum may be a second one, if it follows from the first.
 func wantClusterProblem(t *testing.T, n *node.Node, want node.Problem) {
 	t.Helper()
-	got := n.Stats().Problems
+	got := slices.DeleteFunc(n.Stats().Problems, func(p node.Problem) bool {
+		return p.Kind == node.ProblemNoQuorum && p.Kind != want.Kind
+	})
 	if len(got) != 1 || got[0].Kind != want.Kind || got[0].Critical != want.Critical ||
 		!strings.Contains(got[0].Message, want.Message) || !strings.Contains(got[0].Remedy, want.Remedy) {
 		t.Errorf("got the problems %+v, want one like %+v", got, want)
@@ -324,7 +303,8 @@ func TestProblemsOfUnresponsiveSeedEndOnJoin(t *testing.T) {
 		n.Join(ctx, seedAt(7))
 		time.Sleep(time.Millisecond)
 		wantClusterProblem(t, n, node.Problem{Kind: node.ProblemNotJoined, Critical: true, Message: seedAt(7)})
-		s.memberOn(2).Join(t.Context(), seedAt(1))
+		s.net.Cut(nil)
+		s.memberOn(7).Join(t.Context(), seedAt(1))
 		wantNoClusterProblems(t, 5*time.Second, n)
 	})
 }
@@ -350,7 +330,7 @@ func TestProblemsAreAbsentWhileMembersStartAndStopInTurn(t *testing.T) {
 			nodes = append(nodes, n)
 			go n.Join(t.Context(), seedAt(1), seedAt(2), seedAt(3))
 			wantNoClusterProblems(t, 200*time.Millisecond, nodes...)
-			wantNoClusterProblems(t, 5*time.Second, nodes...)
+			wantNoClusterProblems(t, 2*time.Second, nodes...)
 		}
 		for _, n := range nodes[1:] {
 			if err := n.Leave(t.Context()); err != nil {
@@ -364,7 +344,7 @@ func TestProblemsAreAbsentWhileMembersStartAndStopInTurn(t *testing.T) {
 	})
 }
 
-func TestProblemsOfAFirstMemberAreNotCritical(t *testing.T) {
+func TestProblemsOfAFirstMemberNameItsSilentSeed(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		seedless, single, first := s.memberOn(1), s.memberOn(2), s.memberOn(3)
 		single.Join(t.Context(), seedAt(2))
@@ -433,6 +413,7 @@ func TestProblemsSayThatTheAddressIsLost(t *testing.T) {
 func TestProblemsSayWhyThereIsNoQuorum(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		n := s.memberOn(1, func(c *node.Config) { c.MinMembers = 2 })
+		time.Sleep(4 * time.Second) // until then, the others may be about to come
 		want := node.Problem{Kind: node.ProblemNoQuorum, Critical: true, Message: "1 of the required 2", Remedy: "start the missing"}
 		wantClusterProblem(t, n, want)
 
@@ -444,7 +425,7 @@ func TestProblemsSayWhyThereIsNoQuorum(t *testing.T) {
 		// Gossip still lists the other member for a while, but it grants no lease.
 		s.delayRequestsTo(other, time.Minute)
 		waitFor(t, "the quorum is lost", func() bool { return n.Stats().NoQuorum })
-		want.Message, want.Remedy = "has 2 members, but fewer than the required 2 have granted", "responsive"
+		want.Message, want.Remedy = "waiting for m2", "members forget"
 		wantClusterProblem(t, n, want)
 	})
 }

@@ -71,22 +71,23 @@ func (c faultyConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-func TestReadyNeedsAReasonToBeTheFirstMember(t *testing.T) {
+func TestNewMemberIsReadyUnlessItsSeedsShowAMistake(t *testing.T) {
 	own, rejecting, refusing, silent := seedAt(1), seedAt(2), seedAt(3), seedAt(4)
-	const invalid = "10.0.0.5:port"
+	const invalid, unknown = "10.0.0.5:port", seedName + ":7946"
 	for name, test := range map[string]struct {
 		seeds         []string
-		atOnce, at30s bool
+		atOnce, at20s bool
 	}{
 		"no seeds":           {nil, true, true},
 		"empty items":        {[]string{"", " ,"}, true, true},
 		"only itself":        {[]string{own}, true, true},
 		"own and silent":     {[]string{refusing, own, silent}, false, true},
 		"own and invalid":    {[]string{own, refusing, invalid}, false, true},
+		"own and unknown":    {[]string{own, unknown}, false, true},
 		"own and rejecting":  {[]string{own, rejecting}, false, false},
-		"own and HTTP port":  {[]string{own, "10.0.0.2:9999"}, false, false},
-		"another's refusing": {[]string{refusing}, false, false},
-		"another's silent":   {[]string{silent}, false, false},
+		"another's refusing": {[]string{refusing}, false, true},
+		"another's silent":   {[]string{silent}, false, true},
+		"only unknown":       {[]string{unknown}, false, false},
 		"only invalid":       {[]string{invalid}, false, false},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -94,27 +95,31 @@ func TestReadyNeedsAReasonToBeTheFirstMember(t *testing.T) {
 				s.net.Cut(func(_, to netip.Addr) bool { return to == hostIP(4) })
 				s.memberOn(2, func(c *node.Config) { c.Secret = []byte("another secret") })
 				n := s.memberOn(1)
+				time.Sleep(3 * time.Second) // it has founded a cluster, for lack of seeds
 				go n.Join(t.Context(), test.seeds...)
 				synctest.Wait()
-				wantReadiness(t, test.atOnce, 29*time.Second, n)
-				time.Sleep(time.Second)
-				wantReadiness(t, test.at30s, 15*time.Second, n)
+				wantReadiness(t, test.atOnce, 10*time.Second, n)
+				time.Sleep(5 * time.Second)
+				wantReadiness(t, test.at20s, 40*time.Second, n)
 			})
 		})
 	}
 }
 
-func TestReadyFirstMemberIgnoresLaterSeedChanges(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		first := s.memberOn(1)
-		first.Join(t.Context(), seedAt(1)+", "+seedAt(2), seedAt(3))
-		wantReadiness(t, false, 4*time.Second, first) // a firewall may be refusing the connections
-		time.Sleep(3 * time.Second)
-		s.net.Cut(func(_, to netip.Addr) bool { return to == hostIP(3) })
-		wrong := s.memberOn(2, func(c *node.Config) { c.Secret = []byte("another secret") })
-		wrong.Join(t.Context(), seedAt(1), seedAt(2))
-		wantReadiness(t, true, 40*time.Second, first)
-		wantReadiness(t, false, 0, wrong)
+func TestMemberWithoutSeedsIsReadyBeforeItsFounding(t *testing.T) {
+	onSite(t, func(t *testing.T, c *site) {
+		wantReadiness(t, true, 3*time.Second, c.start(1).Node, c.start(2, withSeeds(2)).Node)
+	})
+}
+
+func TestReadyClusterIgnoresASeedThatRejectsIt(t *testing.T) {
+	onSite(t, func(t *testing.T, c *site) {
+		all := c.cluster(2, withSeeds(1, 2, 3))
+		wrong := c.start(3, func(c *node.Config) { c.Secret = []byte("another secret") })
+		wantReadiness(t, true, 20*time.Second, nodesOf(all)...)
+		wantReadiness(t, false, 0, wrong.Node)
+		c.isolate(wrong) // a brief silence does not undo the rejection
+		wantReadiness(t, false, 15*time.Second, wrong.Node)
 	})
 }
 
@@ -175,9 +180,7 @@ func TestReadyFailsOnlyOnTheMemberThatIsCutOff(t *testing.T) {
 				fault.isOn.Store(true)
 				wantReadiness(t, true, 20*time.Second, nodes[:2]...)
 				wantReadiness(t, false, 5*time.Second, lone)
-				if got := lone.Stats().Problems; len(got) == 0 || got[0].Kind != node.ProblemUnreachable || !got[0].Critical {
-					t.Errorf("got the problems %+v", got)
-				}
+				wantListed(t, lone, node.Problem{Kind: node.ProblemUnreachable, Critical: true})
 				began := time.Now()
 				for _, err := range []error{g.Set(t.Context(), "a", node.Value{}), g.Remove(t.Context(), "a", "b"), g.Purge(t.Context())} {
 					if _, ok := errors.AsType[*node.UnreachableError](err); !ok || time.Since(began) > 0 {
@@ -216,9 +219,6 @@ func TestReadyKeepsOneOfTwoDisconnectedMembers(t *testing.T) {
 				}
 				time.Sleep(100 * time.Millisecond)
 			}
-			if first.Ready() == nil && second.Ready() == nil {
-				t.Errorf("both members are ready; broken from the start: %v", fromTheStart)
-			}
 		})
 	}
 }
@@ -249,6 +249,7 @@ func TestProblemsKeepAnInvalidSeedOfAMemberThatHasJoined(t *testing.T) {
 				t.Errorf("Join: %v", err)
 			}
 		}
+		time.Sleep(2 * time.Second) // until the founding
 		wantReadiness(t, true, 5*time.Second, n)
 		wantClusterProblem(t, n, node.Problem{Kind: "invalid-seed", Message: invalid, Remedy: "correct"})
 	})

@@ -252,6 +252,7 @@ func wantOwnedHeld(t testing.TB, n *node.Node, g *node.Group, keys []string) {
 // TestMain fails if a goroutine is left. Those of gossip get time to end: see Node.Close.
 func TestMain(m *testing.M) {
 	testenv.CollectLessOften()
+	replaceResolver()
 	code, end := m.Run(), time.Now().Add(8*node.GossipLAN().ProbeInterval)
 	leaks := goleak.Find()
 	for leaks != nil && time.Now().Before(end) {

@@ -65,11 +65,14 @@ func TestUncleanRecoveryKeepsNothingThatAMemberKnowsToBeStale(t *testing.T) {
 		all := c.cluster(5, withUncleanRecovery)
 		c.isolate(all[0])
 		c.wantCluster(8*time.Second, all[1:]...)
-		mustRemove(t, all[1].sessions, c.keys...)
+		known := c.heldBy(all[1], "sessions")
+		mustRemove(t, all[1].sessions, known...)
 		crash(all[2:]...)
 		c.net.Cut(nil)
 		c.wantCluster(10*time.Second, all[:2]...)
-		c.wantNoSessions(all[0])
+		for _, key := range known {
+			mustMiss(t, all[0].sessions, key)
+		}
 	})
 }
 

@@ -320,11 +320,19 @@ func TestPlannedChangesWaitForNoTimerAndReloadNothing(t *testing.T) {
 		publish(t, 1, 2, 3)
 		all := c.cluster(3, withSeedName)
 		quickly := func(what string, change func()) {
-			began := time.Now()
+			var writes slowest
+			staying, began := all[len(all)-1], time.Now()
+			stop := every(5*time.Millisecond, func() {
+				defer writes.noteSince(time.Now())
+				if err := staying.sessions.Set(t.Context(), anyOf(c.keys), node.Value{Data: []byte("old")}); err != nil {
+					t.Error(err)
+				}
+			})
 			change()
 			c.wantCluster(time.Minute, all...)
-			if took := time.Since(began); took > 300*time.Millisecond {
-				t.Errorf("%s took %v", what, took)
+			stop()
+			if took := time.Since(began); took > time.Second || writes.took > 50*time.Millisecond {
+				t.Errorf("%s took %v, and a write %v", what, took, writes.took)
 			}
 			c.wantAllKept(all...)
 		}

@@ -13,7 +13,6 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/p2pcache/p2pcache/node"
-	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
 // versioned is a member with a group of rows, which have an origin, and one of sessions.
@@ -185,23 +184,27 @@ func TestMemberWithAnotherWireVersionSuspendsTheCache(t *testing.T) {
 const wireSecret = "the secret of all members, whatever their version"
 
 func TestRollingUpgradeToAnotherWireVersionEndsInAWorkingCluster(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		u := &upgrade{simulation: s, t: t, keys: testKeys(20)}
-		old := []*versioned{u.start(1), u.start(1)}
-		u.meet(old...)
-		var fresh []*versioned
-		for i, leaver := range old {
-			u.row.Store(fmt.Sprint(i))
-			joiner := u.start(2)
-			u.meet(leaver, joiner)
-			fresh = append(fresh, joiner)
-			u.wantSuspended(joiner, leaver)
-			u.wantRows(fmt.Sprint(i), fresh...)
-			mustLeave(t, leaver.Node)
+	onSite(t, func(t *testing.T, c *site) {
+		version := func(v uint32) func(*node.Config) {
+			return func(cfg *node.Config) { machineOf(cfg).WireVersion = v }
 		}
-		nodetest.WaitAgreed(t, fresh[0].Node, fresh[1].Node)
-		time.Sleep(10 * time.Second)
-		u.wantWorking(fresh...)
+		all := c.cluster(3, version(1))
+		for i, old := range all {
+			if i > 0 {
+				time.Sleep(10 * time.Second)
+				c.number.Add(1)
+				c.wantRowLoads(i*len(c.keys), all[:i]...)
+				wantNoQuorum(t, "Remove", all[0].rows.Remove(t.Context(), c.keys[0]))
+			}
+			if err := old.Leave(t.Context()); err != nil && !errors.Is(err, node.ErrEntriesLost) {
+				t.Error(err)
+			}
+			all[i] = c.start(old.host, version(2))
+			c.within(5*time.Second, "it is ready", func() bool { return all[i].Ready() == nil })
+		}
+		c.wantCluster(10*time.Second, all...)
+		time.Sleep(2 * time.Second) // until the failed invalidations are repeated
+		c.wantRowLoads(len(c.keys), all...)
 	})
 }
 
@@ -238,8 +241,8 @@ func TestSessionsSurviveTheStopOfMembersWithDifferentWireVersions(t *testing.T) 
 func TestStoppedMemberOfAStaticListHasNoWireVersion(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		u := &upgrade{simulation: s, t: t, isStatic: true, keys: testKeys(1)}
-		a, other := u.start(1), u.start(2)
-		u.meet(a, other)
+		a, b, other := u.start(1), u.start(1), u.start(2)
+		u.meet(a, b, other)
 		u.wantSuspended(other, a)
 		other.Close()
 		time.Sleep(5 * time.Second)
