@@ -1,7 +1,6 @@
 package snapshot
 
 import (
-	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -19,16 +18,14 @@ const (
 	// that was excluded has not reached the others, so their later writes may have lower versions.
 	anyVersion = math.MaxUint64
 
-	// A journal must be complete from slackTerms before the stop, for the writes that were running
-	// then. An answer begins sentTerms before it, for those that failed while they waited for the
-	// asker's exclusion. Those that succeeded were recorded again afterwards.
-	slackTerms = 3
-	sentTerms  = 10
+	// An answer begins sentTerms early, for the writes that failed while they waited for the asker's
+	// exclusion. Those that succeeded were recorded again afterwards.
+	sentTerms = 10
 )
 
 // span says which part of the history of one process matters for a question.
 type span struct {
-	from     int64 // members and writes must be known from then on
+	from     int64 // members must be known from then on, and writes after then
 	sentFrom int64 // writes are reported from then on
 	apart    int64 // the asker's entries cannot reflect the writes after then
 
@@ -63,9 +60,9 @@ func (n *Node) answer(q *pb.Question) *pb.Answer {
 	}
 	for i, p := range all {
 		a.Covered = append(a.Covered, p.Self.GetId())
-		n.reportMembers(a, p, spans[i])
+		reportMembers(a, p, spans[i])
 		if q.WantsWrites {
-			n.reportWrites(a, journalsOf(p, q.Group), spans[i])
+			reportWrites(a, journalsOf(p, q.Group), spans[i])
 		}
 	}
 	return a
@@ -74,7 +71,9 @@ func (n *Node) answer(q *pb.Question) *pb.Answer {
 // spans returns a span for each process of this member, the latest first. The wall clock may have
 // jumped during a restart, so it relies on the order of the processes where it can.
 func (n *Node) spans(all []*pb.Process, q *pb.Question) []span {
-	stopped, born, term := now()-q.StoppedNsAgo, now()-q.BornNsAgo, int64(n.cfg.Authority.Term())
+	term := int64(n.cfg.Authority.Term())
+	stopped := now() - q.StoppedNsAgo - term // the question has taken some time
+	born := now() - q.BornNsAgo
 	lastMet := slices.IndexFunc(all, func(p *pb.Process) bool { return lastSeen(p, q.Identity) != 0 })
 	spans := make([]span, len(all))
 	for i, p := range all {
@@ -82,10 +81,12 @@ func (n *Node) spans(all []*pb.Process, q *pb.Question) []span {
 		switch {
 		case lastMet < 0:
 			*s = span{from: born, apart: born, isStranger: p.Self.GetUntil() > born}
-		case i >= lastMet:
-			s.apart = cmp.Or(lastSeen(p, q.Identity), present)
+		case i == lastMet:
+			s.apart = lastSeen(p, q.Identity)
 			s.from = min(s.apart, stopped)
 			s.sentFrom = s.from - sentTerms*term
+		case i > lastMet:
+			*s = span{from: stopped, sentFrom: stopped, apart: present}
 		}
 		// Without views, a member could miss writes at any time, and learn them at any later one.
 		if p.Self.GetIdentity() == 0 {
@@ -95,16 +96,11 @@ func (n *Node) spans(all []*pb.Process, q *pb.Question) []span {
 	return spans
 }
 
-// hasForgotten reports whether a history that is complete after some time lacks a part of a span.
-func (n *Node) hasForgotten(completeAfter int64, s span) bool {
-	return completeAfter != 0 && completeAfter >= s.from-slackTerms*int64(n.cfg.Authority.Term())
-}
-
-func (n *Node) reportMembers(a *pb.Answer, p *pb.Process, s span) {
+func reportMembers(a *pb.Answer, p *pb.Process, s span) {
 	if p.Self.GetUntil() < s.from {
 		return
 	}
-	a.Incomplete = a.Incomplete || n.hasForgotten(p.CompleteAfter, s)
+	a.Incomplete = a.Incomplete || p.CompleteAfter > s.from
 	for _, m := range p.Met {
 		if m.Until >= s.from {
 			a.Met = append(a.Met, m)
@@ -112,9 +108,9 @@ func (n *Node) reportMembers(a *pb.Answer, p *pb.Process, s span) {
 	}
 }
 
-func (n *Node) reportWrites(a *pb.Answer, journals []*pb.Log, s span) {
+func reportWrites(a *pb.Answer, journals []*pb.Log, s span) {
 	for _, log := range journals {
-		a.Incomplete = a.Incomplete || n.hasForgotten(log.CompleteAfter, s)
+		a.Incomplete = a.Incomplete || log.CompleteAfter > s.from
 		if s.isStranger && log.CompleteAfter != 0 { // a version is a time
 			a.Writes = append(a.Writes, &pb.Write{Prefix: true, Version: uint64(log.CompleteAfter)})
 		}
