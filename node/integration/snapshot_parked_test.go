@@ -215,7 +215,10 @@ func TestParkedEntriesThatStillWaitAreSaved(t *testing.T) {
 
 func TestSnapshotDelaysOnlyTheWritesThatDependOnIt(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
-		all := s.stopped(2)
+		all := s.machines(2, node.GroupConfig{})
+		key := ownedBy(all[0].Node, "g", 1)[0]
+		all[0].fill([]string{key})
+		stopAll(all...)
 		all[0].start(nil)
 		began := time.Now()
 		if all[0].fill([]string{"new"}); time.Since(began) > 0 {
@@ -223,7 +226,7 @@ func TestSnapshotDelaysOnlyTheWritesThatDependOnIt(t *testing.T) {
 		}
 		added := make(chan error, 1)
 		go func() {
-			_, err := all[0].g.Update(t.Context(), testKeys(1)[0], node.Update{Op: node.Add})
+			_, err := all[0].g.Update(t.Context(), key, node.Update{Op: node.Add})
 			added <- err
 		}()
 		time.Sleep(time.Second)

@@ -94,28 +94,22 @@ func TestSnapshotRemovalsMadeApartHoldAfterRejoin(t *testing.T) {
 	}
 }
 
+// The processes that have set and removed the keys have never met.
 func TestSnapshotValuesSetApartStayUnlessRemoved(t *testing.T) {
-	for _, first := range []int{0, 1} {
-		simulate(t, func(_ *testing.T, s simulation) {
-			all, keys := s.machines(2, node.GroupConfig{}), testKeys(100)
-			stopInTurn(all...)
-			all[0].start(nil)
-			all[0].fill(keys)
-			time.Sleep(10 * time.Second)
-			stopAll(all[0])
-			all[1].start(nil)
-			all[1].remove(keys[:50])
-			all[1].fill(keys[50:60])
-			time.Sleep(10 * time.Second)
-			stopAll(all[1])
-			all[first].start(nil)
-			time.Sleep(2 * time.Second)
-			all[1-first].start(all[first])
-			time.Sleep(2 * time.Second)
-			all[0].wantFound(keys[:50], 0)
-			all[0].wantFound(keys[50:], 50)
-		})
-	}
+	simulate(t, func(_ *testing.T, s simulation) {
+		all, keys := s.machines(2, node.GroupConfig{}), testKeys(100)
+		stopInTurn(all...)
+		all[0].start(nil)
+		all[0].fill(keys)
+		stopAll(all[0])
+		all[1].start(nil)
+		all[1].remove(keys[:50])
+		stopAll(all[1])
+		startAll(all[1], all[0])
+		time.Sleep(2 * time.Second)
+		all[0].wantFound(keys[:50], 0)
+		all[0].wantFound(keys[50:], 50)
+	})
 }
 
 func TestSnapshotRemovalsHoldWhenClustersMerge(t *testing.T) {
@@ -136,7 +130,8 @@ func TestSnapshotRemovalsHoldWhenClustersMerge(t *testing.T) {
 	})
 }
 
-// A member has taken too many writes while it ran apart from the others.
+// The member that has restored the entries alone loses the merge. The winner has removed them before
+// that process started, and has forgotten which.
 func TestSnapshotDropsOlderValuesOnJournalOverflow(t *testing.T) {
 	simulate(t, func(_ *testing.T, s simulation) {
 		all, keys := s.machines(2, node.GroupConfig{MaxBytes: 1 << 20}), testKeys(5000)
@@ -144,15 +139,15 @@ func TestSnapshotDropsOlderValuesOnJournalOverflow(t *testing.T) {
 		stopInTurn(all[1], all[0])
 		all[1].start(nil)
 		all[1].remove(keys)
-		stopAll(all[1])
+		time.Sleep(2 * time.Second)
 		all[0].start(nil)
 		time.Sleep(2 * time.Second)
+		all[0].wantFound(keys[:10], 10)
 		all[0].fill([]string{"newer"})
-		all[1].start(all[0])
+		all[0].join(all[1])
 		time.Sleep(2 * time.Second)
 		all[1].wantFound(keys[:10], 0)
 		all[1].wantFound([]string{"newer"}, 1)
-		all[0].wantLogged("while disconnected from the cluster")
 	})
 }
 

@@ -251,7 +251,8 @@ func (v *View) HasLeasedOutsider(hash uint64) bool {
 // Receivers returns the holders of the keys with hash to which this node must send its entry.
 //
 // A node that gives up an entry sends it to the new holders. One that keeps it does so too, unless
-// the placement has changed only once, and a member that gives it up is there to do that.
+// the placement has changed only once, and a member that gives it up is there to do that. One that
+// leaves the ring also sends it to the owner, which may have evicted its own copy.
 func (v *View) Receivers(hash uint64) (receivers []*Peer) {
 	var now, before [usualReplicas]holder
 	holders := v.current().appendHolders(now[:0], hash)
@@ -263,7 +264,7 @@ func (v *View) Receivers(hash uint64) (receivers []*Peer) {
 		mayLack := func(p period) bool {
 			had := p.appendHolders(before[:0], hash)
 			wasOwnedHere := len(had) > 0 && had[0].id == v.ID // its replicas get loaded values late
-			return !slices.Contains(had, h) || (i == 0 && wasOwnedHere)
+			return !slices.Contains(had, h) || (i == 0 && (wasOwnedHere || v.self < 0))
 		}
 		if h.id != v.ID && ((!holds && v.IsRestoring()) || slices.ContainsFunc(v.earlier(), mayLack)) {
 			receivers = append(receivers, v.byID[h.id])
