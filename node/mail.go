@@ -8,7 +8,6 @@ import (
 
 	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node/internal/message"
-	"github.com/p2pcache/p2pcache/transport"
 )
 
 // HandleMessages implements hook.Node.
@@ -39,12 +38,8 @@ func (n *Node) send(ctx context.Context, member string, m message.Mail) error {
 		return errNoMember
 	}
 	err := m.Send(ctx, peer)
-	switch { // a reply has only the text
-	case err == nil:
-	case strings.HasSuffix(err.Error(), ": "+hook.ErrNoMailbox.Error()):
+	if err != nil && strings.HasSuffix(err.Error(), ": "+hook.ErrNoMailbox.Error()) { // a reply has only the text
 		return hook.ErrNoMailbox
-	case err.Error() == transport.Unavailable.String()+": "+ErrClosed.Error():
-		return hook.ErrMemberClosed
 	}
 	return err
 }

@@ -9,11 +9,8 @@ import (
 	"github.com/p2pcache/p2pcache/internal/access"
 )
 
-// Errors of Node.SendMessage.
-var (
-	ErrNoMailbox    = errors.New("nothing there receives the message")
-	ErrMemberClosed = errors.New("the member is closed")
-)
+// ErrNoMailbox means that the member has no function for the address of Node.SendMessage.
+var ErrNoMailbox = errors.New("nothing there receives the message")
 
 // Node has the hooks of a node.Node. It is safe for concurrent use.
 type Node interface {

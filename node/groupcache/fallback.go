@@ -2,6 +2,7 @@ package groupcache
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/p2pcache/p2pcache/internal/hook"
@@ -101,6 +102,12 @@ func (g *Group) noteView(view hook.View) {
 
 // hasLeft reports whether the pool's node is closed, so that no invalidation reaches the group.
 func (g *Group) hasLeft() bool { return g.pool.Load() != nil && g.backend.Err() != nil }
+
+// haveAllLeft reports whether there are groups, and none of them caches any more.
+func haveAllLeft() bool {
+	all := slices.DeleteFunc(allGroups(), func(g *Group) bool { return g.pool.Load() == nil })
+	return len(all) > 0 && !slices.ContainsFunc(all, func(g *Group) bool { return !g.hasLeft() })
+}
 
 // getAfterLeave loads a key without sharing an entry or a load that is older than the call.
 func (g *Group) getAfterLeave(ctx context.Context, key string) (node.Value, error) {

@@ -29,6 +29,9 @@ import (
 // cuttableNetwork fails the connections that a process has made to some peers, and new ones.
 type cuttableNetwork struct{ cut atomic.Pointer[[]string] }
 
+// remoteHost is an address for documentation, which a cuttableNetwork maps to loopback.
+const remoteHost = "192.0.2.1"
+
 var errCut = errors.New("the network is cut")
 
 // useCuttableNetwork registers the page /cut, which takes the URLs of the peers to cut off.
@@ -48,7 +51,7 @@ func (n *cuttableNetwork) dial(ctx context.Context, network, addr string) (net.C
 	if n.isCut(addr) {
 		return nil, errCut
 	}
-	conn, err := new(net.Dialer).DialContext(ctx, network, addr)
+	conn, err := new(net.Dialer).DialContext(ctx, network, strings.Replace(addr, remoteHost, "127.0.0.1", 1))
 	if err != nil {
 		return nil, err
 	}
@@ -239,6 +242,34 @@ func TestRemoveSucceedsAfterAPeerHasStopped(t *testing.T) {
 			}
 		}
 		o.expect(t, version, all[:3]...)
+	}
+}
+
+// The peers know each other by addresses that are not loopback. Nothing is sent to those.
+func TestARefusalCountsOnlyAfterAnExit(t *testing.T) {
+	t.Parallel()
+	listeners, urls := listen(t, 4)
+	var listed []string
+	for _, url := range urls {
+		listed = append(listed, strings.Replace(url, "127.0.0.1", remoteHost, 1))
+	}
+	listeners[3].Close()
+	var all []*process
+	for i := range 3 {
+		p := program{Self: listed[i], Peers: listed, Mount: "/cache/", Cuttable: true, Secret: "the secret"}
+		all = append(all, startAt(t, listeners[i], urls[i], p))
+	}
+	waitForView(t, all...)
+	if got := all[0].page(t, "/remove?key=k"); !strings.Contains(got, strings.TrimPrefix(listed[3], "http://")) {
+		t.Errorf("got %s, want an error that names the peer that has always refused", got)
+	}
+	for _, p := range all {
+		p.page(t, "/set?"+url.Values{"peer": listed[:3]}.Encode())
+	}
+	all[2].kill()
+	waitForView(t, all[:2]...)
+	if got := all[0].page(t, "/remove?key=k"); got != succeeded {
+		t.Error(got)
 	}
 }
 

@@ -18,6 +18,9 @@ type httpPeer struct {
 	url       string // with the base path
 	token     string // for clients of the peer; if empty, none is sent
 	transport func(context.Context) http.RoundTripper
+
+	// asksForProtobuf is for a pool with a secret, whose nodes would otherwise reply with raw bytes.
+	asksForProtobuf bool
 }
 
 // Get implements ProtoGetter.
@@ -48,15 +51,22 @@ func (p *httpPeer) request(ctx context.Context, path string) (*http.Response, er
 	if p.token != "" {
 		request.Header.Set("Authorization", "Bearer "+p.token)
 	}
+	if p.asksForProtobuf {
+		request.Header.Set("Accept", "application/x-protobuf")
+	}
 	return p.transport(ctx).RoundTrip(request)
 }
 
-// roundTripper returns what sends requests in groupcache's protocol.
-func (p *HTTPPool) roundTripper(ctx context.Context) http.RoundTripper {
-	switch {
-	case p.Transport != nil:
-		return p.Transport(ctx)
-	case p.usesNode() && (p.hasTLS() || len(p.opts.Node.Secret) > 0): // only the node can encrypt
+// newHTTPPeer returns a client for a peer. If transport is nil, the pool chooses one.
+func (p *HTTPPool) newHTTPPeer(url string, transport func(context.Context) http.RoundTripper) *httpPeer {
+	if transport == nil {
+		transport = p.defaultTransport
+	}
+	return &httpPeer{url: url + p.opts.BasePath, token: p.opts.Node.ClientToken, transport: transport, asksForProtobuf: p.hasSecret()}
+}
+
+func (p *HTTPPool) defaultTransport(context.Context) http.RoundTripper {
+	if p.nodeAsks.Load() && (p.hasTLS() || p.hasSecret()) { // only the node can encrypt
 		return hook.Of(p.node)
 	}
 	return http.DefaultTransport

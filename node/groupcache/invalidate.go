@@ -120,7 +120,7 @@ func (p *HTTPPool) send(ctx context.Context, peer *listedPeer, data []byte) erro
 	for {
 		err := hooks.SendMessage(ctx, peer.name, mailbox, data)
 		switch {
-		case err == nil, errors.Is(err, hook.ErrMemberClosed), peer.hasExited(err):
+		case err == nil, peer.hasExited(err):
 			return nil
 		case errors.Is(err, hook.ErrNoMailbox) && slices.Contains(hooks.View().Members, peer.name):
 			return nil // a member without a pool
@@ -128,6 +128,8 @@ func (p *HTTPPool) send(ctx context.Context, peer *listedPeer, data []byte) erro
 			return err
 		case peer.status(ctx) == runsGroupcache:
 			return errGroupcache
+		case peer.probe(ctx) == hasLeft: // not the last status: another process may have the address now
+			return nil
 		case !task.Sleep(ctx, retryInterval):
 			return fmt.Errorf("%w; if the peer is gone, remove it from the list of HTTPPool.Set", err)
 		}

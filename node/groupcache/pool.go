@@ -147,8 +147,10 @@ func (p *HTTPPool) Set(peers ...string) {
 	err := p.node.SetPeers(seeds...)
 	p.nodeAsks.Store(len(seeds) > 0 && err == nil)
 	for name, peer := range previous {
-		if ring.listed[name] == nil && peer.stopWatch != nil {
+		if peer.stopWatch != nil && (ring.listed[name] == nil || !p.nodeAsks.Load()) {
 			peer.stopWatch()
+			peer.stopWatch = nil
+			peer.sawExit.Store(false)
 		}
 	}
 	for _, peer := range ring.others {
@@ -180,13 +182,16 @@ func (p *HTTPPool) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if ok || strings.HasPrefix(path, transport.Prefix) { // anyone may read values, but not the admin pages
 		r = r.WithContext(access.AllowExposure(r.Context()))
 	}
+	if ok && path == "" && isGet(r) && haveAllLeft() {
+		w.Header().Set(leftHeader, "1") // a closed node cannot receive an invalidation
+	}
 	if !ok || !isGet(r) {
 		p.node.Handler().ServeHTTP(w, r)
 		return
 	}
 	c := &call{}
 	r = r.Clone(context.WithValue(r.Context(), callKey{}, c))
-	if p.opts.BasePath != transport.Prefix { // clients of this project ask there as well
+	if p.opts.BasePath != transport.Prefix && !p.hasSecret() { // clients of this project ask there as well
 		r.Header.Del("Accept") // so that the reply is in groupcache's protocol
 	}
 	p.node.Handler().ServeHTTP(w, r)

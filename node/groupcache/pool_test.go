@@ -46,6 +46,7 @@ func TestProcessesLoadEachKeyOnce(t *testing.T) {
 		"only at a path of its own":           {Mount: "/cache/"},
 		"behind a handler that cannot hijack": {Mount: "wrapped"},
 		"by the program's own transports":     {Mount: "/cache/", Sender: "me"},
+		"with a secret and no encryption":     {Mount: "/cache/", Sender: "me", Token: "t0ken", Secret: "the secret", Unencrypted: true},
 		"with a token":                        {Mount: "/cache/", Token: "t0ken"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -119,6 +120,7 @@ func TestSurvivorsServeKeysOfDeadProcess(t *testing.T) {
 	processes := startAll(t, 3, program{Mount: "default"})
 	getAll(t, processes)
 	processes[0].kill()
+	waitForView(t, processes[1:]...) // until then, they may serve the copies that it has lent
 	if n := getAll(t, processes[1:]); n == 0 || n > keys/2+keys/4 {
 		t.Errorf("%d loads of the %d keys, of which a third was lost", n, keys)
 	}

@@ -22,8 +22,12 @@ const (
 	isUnknown peerStatus = iota
 	isDown
 	runsNode
+	hasLeft // the process runs, but its node is closed and it caches nothing
 	runsGroupcache
 )
+
+// leftHeader marks the reply to a probe as hasLeft.
+const leftHeader = "Gocache-Left"
 
 // probeInterval is for how long a peerStatus counts, and the timeout of a probe.
 const probeInterval = time.Second
@@ -64,7 +68,7 @@ func (l *listedPeer) lastStatus() peerStatus {
 		isFirst := l.probeAt.IsZero()
 		l.probeAt = now.Add(probeInterval)
 		go func() {
-			l.last.Store(int32(l.probe()))
+			l.last.Store(int32(l.probe(context.Background())))
 			if isFirst {
 				close(l.probed)
 			}
@@ -74,8 +78,8 @@ func (l *listedPeer) lastStatus() peerStatus {
 }
 
 // probe requests the bare base path, which both kinds of server refuse without a load.
-func (l *listedPeer) probe() peerStatus {
-	ctx, cancel := context.WithTimeout(context.Background(), probeInterval)
+func (l *listedPeer) probe(ctx context.Context) peerStatus {
+	ctx, cancel := context.WithTimeout(ctx, probeInterval)
 	defer cancel()
 	reply, err := l.client().request(ctx, "")
 	if err != nil {
@@ -83,18 +87,18 @@ func (l *listedPeer) probe() peerStatus {
 	}
 	defer reply.Body.Close()
 	switch {
-	case reply.StatusCode >= http.StatusInternalServerError: // a proxy's reply, or a closed node's
+	case reply.StatusCode >= http.StatusInternalServerError: // a proxy's reply
 		return isDown
+	case reply.Header.Get(leftHeader) != "":
+		return hasLeft
 	case reply.Header.Get("Gocache-Error") != "":
 		return runsNode
 	}
 	return runsGroupcache
 }
 
-func (l *listedPeer) client() *httpPeer {
-	p := l.pool
-	return &httpPeer{url: l.url + p.opts.BasePath, token: p.opts.Node.ClientToken, transport: p.roundTripper}
-}
+// client is for a pool whose node asks the peers, which has no HTTPPool.Transport.
+func (l *listedPeer) client() *httpPeer { return l.pool.newHTTPPeer(l.url, nil) }
 
 // hasExited reports whether the error of a request is evidence that no process has the peer's
 // address. A refusal alone is none, because a firewall may cause it.
@@ -118,7 +122,7 @@ func (l *listedPeer) startWatch() {
 	l.stopWatch = stop
 	go func() {
 		for isListed := true; isListed; isListed = task.Sleep(ctx, probeInterval) {
-			if l.probe() != runsNode {
+			if l.probe(ctx) != runsNode {
 				continue
 			}
 			l.sawExit.Store(false)
@@ -134,7 +138,7 @@ var errDown = errors.New("groupcache: the peer does not respond")
 
 // Get implements ProtoGetter. It gives up when a probe fails, because a Get has no timeout.
 func (l *listedPeer) Get(ctx context.Context, in *message.GetRequest, out *message.GetResponse) error {
-	if l.status(ctx) == isDown {
+	if status := l.status(ctx); status == isDown || status == hasLeft {
 		return errDown
 	}
 	ctx, cancel := context.WithCancel(ctx)

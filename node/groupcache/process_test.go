@@ -36,8 +36,9 @@ type program struct {
 	Token  string   // the pool's ClientToken, if it is mounted at a path of its own
 	Secret string   // likewise its Secret
 
-	Context  bool // set HTTPPool.Context
-	Cuttable bool // it has the page /cut, if it is mounted at a path of its own
+	Context     bool // set HTTPPool.Context
+	Unencrypted bool // it has EncryptionOff
+	Cuttable    bool // it has the page /cut, if it is mounted at a path of its own
 }
 
 const environment = "GROUPCACHE_PROGRAM"
@@ -178,6 +179,9 @@ func (p program) serve() (*groupcache.HTTPPool, http.Handler) {
 	options := &groupcache.HTTPPoolOptions{BasePath: p.Mount}
 	if p.Gossip {
 		options.Node = node.Config{Gossip: "127.0.0.1:0", GossipProfile: node.GossipLocal()}
+	}
+	if p.Unencrypted {
+		options.Node.Encryption = node.EncryptionOff
 	}
 	if p.Cuttable {
 		useCuttableNetwork(&options.Node)

@@ -82,6 +82,8 @@ func (p *HTTPPool) memberAt(peer string) (name string, ok bool) {
 	return name, true
 }
 
+func (p *HTTPPool) hasSecret() bool { return len(p.opts.Node.Secret) > 0 }
+
 func (p *HTTPPool) hasTLS() bool { return p.opts.Node.TLS != nil || p.opts.Node.TLSFiles.Cert != "" }
 
 // listedOwner returns the listed peer that owns a key of a group. It returns nil if this process
@@ -104,7 +106,7 @@ func (p *HTTPPool) pickPeer(group, key string) (ProtoGetter, bool) {
 	if err := p.checkUnencrypted(owner.url); err != nil {
 		return refusedPeer{err}, true
 	}
-	return owner.client(), true
+	return p.newHTTPPeer(owner.url, p.Transport), true
 }
 
 // pickBesideNode is pickPeer for a pool whose node asks the members. While the node serves,
@@ -113,7 +115,7 @@ func (p *HTTPPool) pickBesideNode(ctx context.Context, group, key string, nodeSe
 	if nodeServes && p.peers.Load().isInView.Load() {
 		return nil, false
 	}
-	if len(p.opts.Node.Secret) > 0 { // groupcache's protocol is neither signed nor encrypted
+	if p.hasSecret() { // groupcache's protocol is neither signed nor encrypted
 		return nil, false
 	}
 	owner := p.listedOwner(group, key)

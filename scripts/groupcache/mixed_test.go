@@ -73,6 +73,19 @@ func TestGroupcacheAndOurPoolsInteroperate(t *testing.T) {
 			if n := int(loads.Load()); n < len(keys()) || n >= 2*len(keys()) {
 				t.Errorf("%d loads of %d keys", n, len(keys()))
 			}
+			before := loads.Load()
+			for _, key := range keys() {
+				if err := ourGroup.Get(ctx, key, groupcache.StringSink(new(string))); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if n := loads.Load() - before; n != 0 {
+				t.Errorf("%d more loads", n)
+			}
+			member, _ := ourPool.Node().Group(name)
+			if err := member.Remove(ctx, "key0"); err == nil {
+				t.Error("Remove has succeeded, although golang/groupcache may have the key")
+			}
 		})
 	}
 }
