@@ -34,6 +34,7 @@ type (
 	withOptions = inner.Setting          // in GroupConfig: see inner.Use
 	withInside  = inspect.Handle         // in Group: see inspect.Of
 
+	withNodeConfigHooks = hook.Handle[hook.Config]
 	withNodeHooks       = hook.Handle[hook.Node]
 	withGroupHooks      = hook.Handle[hook.Group]
 	withClientHooks     = hook.Handle[hook.Client]

@@ -1,8 +1,8 @@
 // Package hook has what this project's own packages need of package node, and programs do not.
 //
-// A node.Node, Group, Client, GroupConfig, Stats and GroupStats each embed a [Handle] under an
-// unexported name, which adds nothing to their API. [Of] returns the type of the same name in this
-// package:
+// A node.Node, Group, Client, Config, GroupConfig, Stats and GroupStats each embed a [Handle] under
+// an unexported name, which adds nothing to their API. [Of] returns the type of the same name in
+// this package:
 //
 //	keys, _ := hook.Of(n).MostRequested(10)
 //

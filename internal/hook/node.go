@@ -12,6 +12,12 @@ import (
 // ErrNoMailbox means that the member has no function for the address of Node.SendMessage.
 var ErrNoMailbox = errors.New("nothing there receives the message")
 
+// Config has the hidden settings of a node.Config.
+type Config struct {
+	// ExpectsPeers keeps the node from founding a cluster before SetPeers.
+	ExpectsPeers bool
+}
+
 // Node has the hooks of a node.Node. It is safe for concurrent use.
 type Node interface {
 	Inspector

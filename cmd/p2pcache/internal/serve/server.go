@@ -228,6 +228,7 @@ func (s *server) startNode() (err error) {
 	cfg := s.plan.NodeConfig(s.listener, http.HandlerFunc(s.servePage), s.log)
 	cfg.HoldRequests, cfg.HoldClients, cfg.BeforeClose = s.hasGroups, s.joined, s.closeMemcached
 	cfg.Seeds = s.plan.Join // the node advertises the address from which it reaches them
+	hook.Set(&cfg, hook.Config{ExpectsPeers: len(s.plan.Peers) > 0})
 	s.node, err = interruptible(s.stop.ctx, nodeStartGrace, func() (*node.Node, error) { return node.New(cfg) })
 	if err != nil {
 		s.listener.Close()
