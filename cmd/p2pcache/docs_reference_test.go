@@ -132,7 +132,7 @@ func TestTheReferenceHasTheOptionsOfGroupsAndTheirDefaults(t *testing.T) {
 		"size": node.DefaultMaxBytes, "load-timeout": node.DefaultLoadTimeout,
 		"refresh-ahead": node.DefaultRefreshAhead, "max-loads": node.DefaultMaxLoads,
 		"max-key": node.DefaultMaxKeyBytes, "max-value": node.DefaultMaxValueBytes,
-		"hot-ttl": fmt.Sprintf("the value's TTL; %v with --peers", node.DefaultHotTTL),
+		"hot-ttl": "the value's TTL",
 	} {
 		wantCell(t, rows, name, 2, value)
 	}

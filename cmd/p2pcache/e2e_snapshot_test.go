@@ -219,15 +219,16 @@ func TestRestoreProceedsWithoutLostMember(t *testing.T) {
 	t.Parallel()
 	dirs, names := []string{t.TempDir(), t.TempDir()}, []string{"stays", "gone"}
 	start := func(i int, more ...string) *process {
-		return serve(t, append(snapshotArgs(dirs[i]), append(more, "--name", names[i], "--group", "both=1MiB,replicas=2", slowSuspicion)...)...)
+		return serve(t, append(snapshotArgs(dirs[i]), append(more, "--name", names[i], "--group", "both=1MiB,replicas=2")...)...)
 	}
 	stays := start(0)
 	gone := start(1, "--join", stays.gossip)
 	awaitAgreement(t, waitTimeout, stays, gone)
 	stays.ask(http.MethodPut, value("both", "k"), "v")
-	gone.signal(os.Kill) // so that the other one cannot hand the value over
-	gone.exitCode()
+	gone.signal(syscall.SIGSTOP) // so that the other one can neither hand the value over nor exclude it
 	stays.terminate()
+	gone.signal(os.Kill)
+	gone.exitCode()
 
 	stays = start(0)
 	forget := func(args ...string) result {
@@ -245,8 +246,10 @@ func TestRestoreProceedsWithoutLostMember(t *testing.T) {
 func TestRefusedHandoffOfEntriesWithoutOriginEndsWith1(t *testing.T) {
 	t.Parallel()
 	old := serve(t, "--group", "kept=8MiB")
-	if got := old.ask(http.MethodPut, value("kept", "k"), strings.Repeat("x", 2000)); got.code != http.StatusNoContent {
-		t.Fatalf("PUT gives %v", got)
+	for i := range 40 { // so that it still owns some once the other one has joined
+		if got := old.ask(http.MethodPut, value("kept", fmt.Sprint("k", i)), strings.Repeat("x", 2000)); got.code != http.StatusNoContent {
+			t.Fatalf("PUT gives %v", got)
+		}
 	}
 	strict := serve(t, "--group", "kept=8MiB,max-value=1KiB", "--join", old.gossip)
 	eventually(t, waitTimeout, "both are on the ring", func() bool {

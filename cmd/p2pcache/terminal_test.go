@@ -31,7 +31,7 @@ func controlCharacters(text string) (found string) {
 func hostileNode(t *testing.T) (url string) {
 	member := pages.Member{Name: hostile, HTTPAddr: hostile, GossipAddr: hostile, Zone: hostile}
 	stats := &pages.Stats{Name: hostile, State: hostile, Version: hostile, Groups: []pages.GroupStats{{Name: hostile}, {Name: "notes"}}}
-	view := &pages.View{Number: 1, Leader: hostile, Members: []string{hostile}, WaitingFor: []string{hostile}}
+	view := &pages.View{Number: 1, Leader: hostile, Members: []string{hostile}, WaitingFor: []string{hostile + "2"}}
 	asked := int64(0)
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var doc any

@@ -12,6 +12,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/internal/pages"
 	"github.com/p2pcache/p2pcache/node"
 )
@@ -142,8 +143,10 @@ func TestMembersAndOwnersInJSON(t *testing.T) {
 	member := fmt.Sprintf(`{"name":"alone","http_addr":"%s","gossip_addr":"%s","zone":"z","weight":1,"draining":false}`,
 		self.HTTPAddr, self.GossipAddr)
 	const safety = `{"safe":true,"members":1,"unreplicated":["notes"]}`
-	want(t, p2p("", "members", "--json", "--wait"), 0, fmt.Sprintf(`{"self":"alone","ring_hash":%d,"members":[%s],"safety":%s}`+"\n",
-		n.Stats().RingHash, strings.TrimSuffix(member, "}")+`,"version":"devel"}`, safety))
+	got := p2p("", "members", "--json", "--wait")
+	view := fmt.Sprintf(`{"number":%d,"leader":"alone","members":["alone"],"has_lease":true}`, hook.Of(n).View().Number)
+	want(t, got, 0, fmt.Sprintf(`{"self":"alone","ring_hash":%d,"view":%s,"members":[%s],"safety":%s}`+"\n",
+		n.Stats().RingHash, view, strings.TrimSuffix(member, "}")+`,"version":"devel"}`, safety))
 	want(t, p2p("", "owner", "notes", "\xff", "--json"), 0, `{"group":"notes","key_base64":"/w==","owners":[`+member+"]}\n")
 }
 

@@ -8,7 +8,8 @@ import (
 const (
 	oneJSON = `{"name":"node1","http_addr":"127.0.0.1:9999","gossip_addr":"127.0.0.1:7946","zone":"a","weight":1,"draining":false}`
 	twoJSON = `{"name":"node2","http_addr":"127.0.0.1:10000","weight":2,"draining":true}`
-	ringTop = `{"self":"node1","ring_hash":9007199254740991,"members":[` + oneJSON + `,` + twoJSON + `],"lost":[` +
+	ringTop = `{"self":"node1","ring_hash":9007199254740991,"view":{"number":7,"leader":"node1","members":["node1","node2"],"has_lease":true},` +
+		`"members":[` + oneJSON + `,` + twoJSON + `],"lost":[` +
 		`{"name":"node3","addr":"127.0.0.1:10001","since":"2001-09-09T01:46:40.001Z","reason":"connection refused"}]`
 )
 

@@ -111,7 +111,7 @@ func (s *Settings) addNodeFlags(flags *pflag.FlagSet) {
 	flags.Var(ParsedVar(&s.GossipProfile, "lan", "PROFILE", setting.ParseGossipProfile), "gossip-profile",
 		"failure detection timing: lan, wan or local, with optional overrides, as in wan,probe-interval=2s")
 	flags.Var(ParsedVar(&s.MinMembers, "0", "N", setting.ParseMinMembers), "min-members",
-		"0: caching and writes need a majority; 2 or more: also this many members; 1: a minority founds its own cluster, at the risk of stale reads; reloaded on SIGHUP")
+		"0: caching and writes need a majority; 2 or more: also this many members; 1: a minority founds its own cluster, risking stale reads; reloaded on SIGHUP")
 	AddSwitch(flags, &s.UncleanRecovery, "unclean-recovery",
 		"keep the entries of groups without an origin when survivors found the cluster anew, at the risk of stale reads")
 	flags.Var(ParsedVar(&s.MaxMembers, strconv.Itoa(node.MaxMembers), "N", setting.ParseCount(node.MaxMembers)), "max-members",
