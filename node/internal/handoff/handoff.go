@@ -119,7 +119,7 @@ func (m *Manager) MayBeBusy() bool { return m.isBusy.Load() }
 // run moves the entries for each open view, until ctx ends.
 func (m *Manager) run(ctx context.Context) {
 	var reported uint64
-	for {
+	for ctx.Err() == nil {
 		changed := m.cfg.Authority.Changes()
 		v, ok := m.cfg.Authority.AwaitOpen(ctx)
 		switch {
