@@ -66,7 +66,8 @@ type Verdict struct {
 	Moved   bool          // this member has yet to hand it off, and must not serve it to callers
 	TTL     time.Duration // the value's remaining TTL, or 0 if it does not expire
 
-	// Lasts is how long a fresh entry stays so at least, if it has not Moved and its Loan is leased.
+	// Lasts is how long a fresh entry stays so at least, if it has not Moved, and while both the
+	// member and its Loan have a lease.
 	Lasts time.Duration
 	Loan  *nearcache.Loan // nil unless the entry is a copy
 }
@@ -77,16 +78,15 @@ type Verdict struct {
 // Add any new reason to hide an entry here. If the reason can arise while the entry is stored,
 // shorten v.Lasts or call Recheck.Announce. If the reason can end, call Recheck.Reveal before then.
 func (s *Store) check(key string, v *Verdict) bool {
-	leased := s.Authority.ServesFor()
-	if leased <= 0 {
+	if !s.Authority.Serves() {
 		v.Visible = false
 		return false
 	}
-	return s.checkLeased(key, v, leased)
+	return s.checkLeased(key, v)
 }
 
-// checkLeased is check for a member whose lease lasts for some more time.
-func (s *Store) checkLeased(key string, v *Verdict, leased time.Duration) bool {
+// checkLeased is check for a member that has a lease.
+func (s *Store) checkLeased(key string, v *Verdict) bool {
 	e := &v.Entry
 	v.Visible, v.Moved, v.Loan = false, false, nil
 	if s.KeyState.Prefixes.MayHide(e.Version) && s.KeyState.Prefixes.Hides(key, e.Version) {
@@ -95,7 +95,7 @@ func (s *Store) checkLeased(key string, v *Verdict, leased time.Duration) bool {
 	if nearcache.IsCopy(e) {
 		v.Loan = s.Near.LoanOf(key, nearcache.Tag(e.Tag))
 		v.Visible, v.Stage, v.From = v.Loan != nil, expiry.Fresh, keystate.FromCopy
-		v.TTL, v.Lasts = nearcache.ValueTTL(e), min(expiry.OrMaxLife(e.TTL), leased)
+		v.TTL, v.Lasts = nearcache.ValueTTL(e), expiry.OrMaxLife(e.TTL)
 		return v.Visible
 	}
 	if members := s.Members.View(); members.IsMoving() {
@@ -103,7 +103,6 @@ func (s *Store) checkLeased(key string, v *Verdict, leased time.Duration) bool {
 	}
 	v.Visible, v.From = true, keystate.FromLocal
 	v.Stage, v.TTL, v.Lasts = s.Expiry.StageOf(e)
-	v.Lasts = min(v.Lasts, leased)
 	if v.Stage >= expiry.Stale {
 		v.From = keystate.FromStale
 	}
@@ -142,17 +141,17 @@ func (s *Store) PeekChecked(key string, v *Verdict) bool {
 func (s *Store) PeekInView(key string, v *Verdict) bool {
 	v.Entry, v.Visible = s.Raw.Peek(key)
 	v.Visible = v.Visible && !nearcache.IsCopy(&v.Entry)
-	return v.Visible && s.checkLeased(key, v, 0)
+	return v.Visible && s.checkLeased(key, v)
 }
 
 // ReadManyChecked is like ReadChecked for many keys. For every key, it fills in v and calls the
 // callback each. It reads the clock only at the start, to check expiry and the lease.
 func (s *Store) ReadManyChecked(keys []string, v *Verdict, each func(i int, ok bool)) {
 	revealed := s.Recheck.Revealed()
-	leased := s.Authority.ServesFor()
+	serves := s.Authority.Serves()
 	s.Raw.ReadManyAt(time.Now(), keys, &v.Entry, func(i int, held bool) {
 		v.Visible = false
-		ok := held && leased > 0 && s.checkLeased(keys[i], v, leased)
+		ok := held && serves && s.checkLeased(keys[i], v)
 		if v.Visible && s.Recheck.Revealed() != revealed {
 			ok = s.PeekChecked(keys[i], v)
 		}

@@ -206,10 +206,11 @@ func (w *Watch) isLeased(now time.Duration) bool {
 	return int64(now) < w.leased.Load() || w.useLeases()
 }
 
-// useLeases is the slow path of isLeased. It checks each lease, and updates w.leased.
+// useLeases is the slow path of isLeased. It checks the member's lease and those of the copies, and
+// updates w.leased. A renewal keeps the verdicts valid, unless Store.Recheck has announced otherwise.
 func (w *Watch) useLeases() bool {
 	now := w.store.Now()
-	left := min(w.until-now, useEvery)
+	left := min(w.until-now, useEvery, w.store.Authority.ServesFor())
 	for _, loan := range w.loans { // all of them, so that their heartbeats run in parallel
 		left = min(left, loan.Use())
 	}
