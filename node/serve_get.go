@@ -227,7 +227,7 @@ func (p *peerGet) replyWith(hash uint64, key string, a *keystate.Answer, err err
 		reply.Status = message.StatusAbsent
 	default:
 		reply.Item = message.Item{Data: a.Data, TTL: a.TTL, Flags: a.Flags, Touched: a.Touched, Version: a.Version}
-		reply.NoStore, reply.Private = a.NoStore, a.Private
+		reply.NoStore, reply.Private = a.NoStore || a.Unsafe, a.Private
 	}
 	if a.Until.After(p.At) && !p.At.IsZero() && g.claim.Acts(hash) {
 		reply.CurrentFor = a.Until.Sub(p.At)

@@ -206,6 +206,23 @@ func (r *Run) MarkUnsafe(hash uint64) {
 	}
 }
 
+// PatientUntil returns until when the Run's Loader may wait for a lease or a view in its own Gets,
+// which is no later than limit. Those waits only let it cache its result, so they leave half of the
+// time of each caller that still waits for it. r may be nil.
+func (r *Run) PatientUntil(limit time.Time) time.Time {
+	now := time.Now()
+	for ; r != nil && r.caller != nil; r = r.parent {
+		if slices.ContainsFunc(r.flights, func(f *Flight) bool { return f.unsafe.Load() }) {
+			return now // its caller has waited in vain already
+		}
+		end, ok := r.caller.Deadline()
+		if half := r.began.Add(end.Sub(r.began) / 2); ok && end.After(now) && half.Before(limit) {
+			limit = half
+		}
+	}
+	return limit
+}
+
 // timeLeft returns the time until the Run ends, if it makes no progress.
 func (r *Run) timeLeft() time.Duration {
 	end, _ := r.Deadline()

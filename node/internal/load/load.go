@@ -100,7 +100,7 @@ func (r *Runner) Patience(ctx context.Context, since time.Time) (context.Context
 		end = limit
 	}
 	if r.Store.HasOrigin {
-		end = since.Add(end.Sub(since) / 2)
+		end = keystate.RunOf(ctx).PatientUntil(since.Add(end.Sub(since) / 2))
 	}
 	return context.WithDeadline(ctx, end)
 }
