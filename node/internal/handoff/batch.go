@@ -28,6 +28,7 @@ type offer struct {
 	held
 	checked   time.Time // when isCurrent was set; zero before that
 	isCurrent bool      // the entry is still in the store, and has missed no write
+	isLoose   bool      // see Loose; it is always current
 	result    sendResult
 }
 
@@ -99,7 +100,8 @@ const checkValidFor = time.Second
 // check sets isCurrent, unless that was done lately. now may be a little in the past.
 func (rb *Rebalancer) check(o *offer, now time.Time) {
 	if now.Sub(o.checked) > checkValidFor {
-		o.isCurrent, o.checked = rb.Store.MayHandOff(o.key, o.entry.Version), now
+		o.isCurrent = o.isLoose || rb.Store.MayHandOff(o.key, o.entry.Version)
+		o.checked = now
 	}
 }
 
@@ -171,7 +173,7 @@ func (rb *Rebalancer) resendUnproven(ctx context.Context, p receiver, offers []*
 		now := time.Now()
 		for i, result := range results {
 			if result == unproven {
-				o := &offer{held: offers[i].held}
+				o := &offer{held: offers[i].held, isLoose: offers[i].isLoose}
 				rb.check(o, now)
 				indices = append(indices, i)
 				again = append(again, o)

@@ -83,7 +83,7 @@ type Registry struct {
 	IsLeaving func() bool
 
 	// Store stores an entry on this member, as if another member had handed it off.
-	Store func(context.Context, *message.Handoff)
+	Store func(context.Context, *message.Handoff) message.Ack
 
 	// The maps are indexed by the hashes of keys. A collision costs a load at most.
 	mu          sync.Mutex // guards following; taken before the locks of package keystate
@@ -96,7 +96,7 @@ type Registry struct {
 
 // grant is an owner's record of a key.
 type grant struct {
-	// lessee is the ID of a process, which may be this one. After a recall, it stays until the
+	// lessee is the identity of a member, which may be this one. After a recall, it stays until the
 	// owner has stored the value, and is 0 then.
 	lessee   uint64
 	isShared bool // the lease was recalled, and no new one is granted
@@ -177,7 +177,7 @@ func (reg *Registry) IsOffered(ctx context.Context) bool {
 	return ok && run == keystate.RunOf(ctx)
 }
 
-// Grant gives a process the lease of a key, and reports whether it could. It does not block, and
+// Grant gives a member the lease of a key, and reports whether it could. It does not block, and
 // does not keep the key.
 func (reg *Registry) Grant(lessee, hash uint64, key string) bool {
 	if reg == nil || !reg.Lessee.MayLease(key) || reg.Loads.Store.Members.View().Replicas > 1 {
@@ -209,12 +209,9 @@ func (reg *Registry) Grant(lessee, hash uint64, key string) bool {
 	return true
 }
 
-// find returns the member with a process ID, or nil if that is gone.
+// find returns the member with an identity, or nil if that is gone.
 func (reg *Registry) find(id uint64) *peers.Peer {
-	switch id {
-	case 0: // a member that gossips no process ID
-		return nil
-	case reg.Loads.Store.Authority.ID():
+	if id == reg.Loads.Store.Authority.ID() {
 		return peers.Self
 	}
 	others := reg.Loads.Store.Members.View().Others

@@ -3,6 +3,7 @@ package loadlease
 import (
 	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"time"
@@ -20,7 +21,7 @@ const (
 	writeBackDelay = 2 * time.Second
 	writeBackSlack = writeBackDelay / 4
 
-	// After writeBackTimeout, the values go to this member's store, and package handoff retries.
+	// A value that its owner has not taken within writeBackTimeout stays only with its lessee.
 	writeBackTimeout = 5 * time.Second
 
 	// Values that take more than 1/unwrittenShare of the group's size are written back at once.
@@ -123,7 +124,7 @@ func (reg *Registry) scheduleLocked(at time.Time) {
 		return
 	}
 	reg.timer = time.AfterFunc(time.Until(at), func() {
-		reg.Tasks.Do(func() { reg.writeBack(reg.Context, reg.takeDue(), true) })
+		reg.Tasks.Do(func() { reg.writeBack(reg.Context, reg.takeDue()) })
 	})
 }
 
@@ -147,8 +148,8 @@ func (reg *Registry) takeDue() (due []*unwrittenValue) {
 	return due
 }
 
-// Leave moves the unwritten values to this member's store, so that the shutdown hands them off or
-// saves them. Their owners may be shutting down too. Call it before the member drains.
+// Leave writes back all values. Call it before the member drains, so that each key has an owner which
+// hands the value off or saves it, even if all members shut down.
 func (reg *Registry) Leave(ctx context.Context) {
 	if reg == nil {
 		return
@@ -156,7 +157,7 @@ func (reg *Registry) Leave(ctx context.Context) {
 	reg.mu.Lock()
 	all := slices.Collect(maps.Values(reg.values))
 	reg.mu.Unlock()
-	reg.writeBack(ctx, all, false)
+	reg.writeBack(ctx, all)
 }
 
 // Close drops the unwritten values, and all later ones.
@@ -172,7 +173,7 @@ func (reg *Registry) Close() {
 	reg.unwritten = unwritten{isClosed: true}
 }
 
-func (reg *Registry) writeBack(ctx context.Context, values []*unwrittenValue, sends bool) {
+func (reg *Registry) writeBack(ctx context.Context, values []*unwrittenValue) {
 	defer reg.endWriteBack(values)
 	slices.SortFunc(values, func(a, b *unwrittenValue) int { return cmp.Compare(a.key, b.key) }) // for the replay of simulations
 	entries := make([]handoff.Loose, 0, len(values))
@@ -187,7 +188,9 @@ func (reg *Registry) writeBack(ctx context.Context, values []*unwrittenValue, se
 	}
 	sending, cancel := context.WithTimeout(ctx, writeBackTimeout)
 	defer cancel()
-	reg.Handoff.HandOverLoose(sending, entries, sends, func(m *message.Handoff) { reg.Store(sending, m) })
+	reg.Handoff.HandOverLoose(sending, entries, func(m *message.Handoff) bool {
+		return !errors.Is(reg.Store(sending, m).Err, message.ErrOtherView)
+	})
 }
 
 // endWriteBack forgets some values, unless they were replaced meanwhile.
