@@ -15,7 +15,10 @@ import (
 // [Cache] never returns it, because it reloads such a value.
 var ErrInvalidated = fmt.Errorf("memo: the value was invalidated: %w", node.ErrNotFound)
 
-var errAside = errors.New("memo: the cache has no loader")
+var (
+	errAside    = errors.New("memo: the cache has no loader")
+	errUnstored = errors.New("memo: cannot read an invalidation tag: no member is ready to serve it")
+)
 
 // asideHolder is embedded in Tags under an unexported name.
 type asideHolder = memohook.Holder //nolint:unused // read through memohook.NewAside
@@ -70,6 +73,9 @@ func (a *aside) check(ctx context.Context, key string, e *entry[string]) error {
 	l := lookup[string, string]{entry: e}
 	l.unconfirmed = a.own.confirm(&l)
 	now := a.own.tags.read(ctx, appendTags(nil, l.unconfirmed))
+	if now.hasUnstored() {
+		return errUnstored
+	}
 	if !a.own.compare(&l, &now) {
 		a.own.decoded.drop(key, e)
 		return ErrInvalidated
@@ -111,7 +117,11 @@ func (a *aside) readOwnTag(ctx context.Context) ([]stamp, error) {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
 	stamps := []stamp{{Key: a.own.cacheTag}}
-	return stamps, a.own.tags.stampAll(ctx, stamps)
+	now := a.own.tags.read(ctx, appendTags(nil, stamps))
+	if now.hasUnstored() { // it would look like a purge
+		return nil, errUnstored
+	}
+	return stamps, a.own.tags.fillIn(stamps, &now)
 }
 
 func (a *aside) Close() error { return a.own.Close() }

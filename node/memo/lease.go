@@ -24,7 +24,7 @@ func (c *Cache[K, V]) takesLease(ctx context.Context, l *lookup[K, V]) bool {
 		return false
 	case l.hadLease && c.leases.Holds(l.name): // so the owner cannot have a newer value
 		return true
-	case !c.leases.IsOffered(ctx) || c.store.Authority.LacksQuorum():
+	case !c.leases.IsOffered(ctx):
 		return false
 	}
 	if l.outdated != 0 {

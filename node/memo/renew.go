@@ -20,8 +20,8 @@ import (
 //
 // If the owner cannot give a value that this member may use, the member loads it: see own.go.
 //
-// Without a quorum, no stamp is stored, so each read of a tag makes a new one. A Get then returns
-// only a value whose load began after it, by the same rule.
+// While no owner acts on a tag, as without a quorum, each read of it makes a new stamp. A Get then
+// returns only a value whose load began after it, by the same rule.
 
 // maxRejections is how many outdated values a Get takes from the owner. Only a value that is loaded
 // and invalidated again within each round trip needs that many, and such a load is cheap.
@@ -83,7 +83,7 @@ func (c *Cache[K, V]) read(ctx context.Context, by *caller, all []*lookup[K, V])
 
 // wantNewer returns a context for the reads of some lookups that have rejected a value.
 func (c *Cache[K, V]) wantNewer(ctx context.Context, all []*lookup[K, V]) context.Context {
-	if len(all) == 0 || c.store.Authority.LacksQuorum() { // it would evict only a hidden value
+	if len(all) == 0 || !c.store.Authority.IsInCluster() { // it would evict only a hidden value
 		return ctx
 	}
 	outdated := make(map[string]uint64, len(all))

@@ -33,8 +33,8 @@ var (
 // of its tags.
 //
 // A member that has lost its quorum cannot invalidate, so its consumer cannot catch up: see
-// [node.Config.MinMembers]. If the member has lacked a quorum since the last call, a Get loads the
-// value instead of failing.
+// [node.ErrNoQuorum]. If the member has lacked a quorum since the last call, a Get loads the value
+// instead of failing.
 func (t *Tags) Require(tag string, deadline time.Time) {
 	t.deadlines.set(tagDeadline{key: userTag(tag), at: max(deadline.Sub(t.store.Started), 0), called: time.Now()})
 }

@@ -49,7 +49,7 @@ type sweeps struct {
 
 // noteNewTags starts a sweep in the background if one may be needed.
 func (t *Tags) noteNewTags(tags []string) {
-	if t.store.Authority.LacksQuorum() { // they are not stored, and most members could not be asked
+	if !t.store.Authority.Serves() { // they are not stored, and most members could not be asked
 		return
 	}
 	size := 0

@@ -230,6 +230,10 @@ type reading struct {
 	version uint64
 	isKnown bool
 	isNew   bool // the tag had none before this read
+
+	// isUnstored says that no owner could act on the tag. The stamp is never current, and the next
+	// read makes another one.
+	isUnstored bool
 }
 
 // followsInvalidation reports whether a stamp has replaced one that was removed, and not lost.
@@ -249,6 +253,10 @@ func (r *readings) of(tag string) (_ reading, known bool) {
 		return reading{}, false
 	}
 	return r.now[i], r.now[i].isKnown
+}
+
+func (r *readings) hasUnstored() bool {
+	return slices.ContainsFunc(r.now, func(is reading) bool { return is.isUnstored })
 }
 
 // read returns the present stamps of some tags, with one request to each owner. It reorders tags.
@@ -286,6 +294,7 @@ func (t *Tags) fetch(ctx context.Context, missing []string, into readings) (err 
 		switch {
 		case r.Err == nil:
 			into.now[i] = reading{stamp: string(r.Data), version: r.Version, isKnown: true, isNew: isLoad(r.From)}
+			into.now[i].isUnstored = r.Unsafe || r.NoStore
 		case err == nil: // thousands of tags may have the same
 			err = fmt.Errorf("memo: failed to read tag %q: %w", t.store.Keys.ForError(missing[n]), r.Err)
 		}
@@ -293,13 +302,12 @@ func (t *Tags) fetch(ctx context.Context, missing []string, into readings) (err 
 	return err
 }
 
-// inventStamps gives some tags stamps that are never current. Their owners would do no better
-// without a quorum, and each level of a nested load would ask them several times.
+// inventStamps has the result of reading some tags through, without the cost of their loads.
 func (t *Tags) inventStamps(missing []string, into readings) {
 	version := t.store.Clock.Now()
 	for _, tag := range missing {
 		i, _ := slices.BinarySearch(into.tags, tag)
-		into.now[i] = reading{stamp: string(newStamp(0)), version: version, isKnown: true, isNew: true}
+		into.now[i] = reading{stamp: string(newStamp(0)), version: version, isKnown: true, isNew: true, isUnstored: true}
 	}
 }
 
