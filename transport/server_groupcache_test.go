@@ -3,8 +3,6 @@ package transport_test
 import (
 	"net/http"
 	"net/http/httptest"
-	"strings"
-	"sync/atomic"
 	"testing"
 
 	"github.com/p2pcache/p2pcache/transport"
@@ -40,34 +38,5 @@ func TestAGetOfGroupcacheIsMarked(t *testing.T) {
 		if r, _ := h.last(); r.Groupcache != want {
 			t.Errorf("%q: marked %v, want %v", line, r.Groupcache, want)
 		}
-	}
-}
-
-// golang/groupcache's server takes every request for a Get, and would load the key.
-func TestGroupcachesServersAreOnlySentGets(t *testing.T) {
-	var asked atomic.Int64
-	addr := strange(t, func(r *http.Request) string {
-		if r.Header.Get("Upgrade") != "" {
-			return "HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n"
-		}
-		asked.Add(1)
-		return "HTTP/1.1 " + withLength("200 OK\r\nContent-Type: application/x-protobuf\r\n\r\n")
-	})
-	c := connect(t, transport.ClientConfig{Addr: addr, GroupcacheCompat: true})
-	get := transport.Request{Group: "g", Key: "k", Peer: true}
-	peek, set, remove := get, get, get
-	peek.CachedOnly, set.Op, remove.Op = true, transport.Set, transport.Remove
-	for _, r := range []transport.Request{peek, set, remove} {
-		want := transport.Unavailable
-		if r.Op == transport.Remove { // its sender would take Unavailable for success
-			want = transport.Unsupported
-		}
-		if resp := must(t, c, r); resp.Code != want || !strings.Contains(resp.Text, "groupcache") {
-			t.Errorf("operation %v: got %v %q", r.Op, resp.Code, resp.Text)
-		}
-	}
-	must(t, c, get)
-	if n := asked.Load(); n != 1 {
-		t.Errorf("%d requests were sent, want 1", n)
 	}
 }

@@ -3,7 +3,6 @@ package transport_test
 import (
 	"fmt"
 	"io"
-	"math"
 	"net/http"
 	"net/http/httptest"
 	"regexp"
@@ -230,35 +229,16 @@ func TestGroupcacheCompat(t *testing.T) {
 	}
 }
 
-func TestGroupcacheRepliesAreReadIfEnabled(t *testing.T) {
-	body, err := proto.Marshal(&pb.GetResponse{Value: []byte("630"), MinuteQps: 2.5, Expire: math.MaxInt64})
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, test := range []struct {
-		reply string
-		want  transport.Response
-	}{
-		{"200 OK\r\nContent-Type: application/x-protobuf\r\n\r\n" + string(body), transport.Response{Value: []byte("630"), MinuteQPS: 2.5}},
-		{"200 OK\r\nContent-Type: application/x-protobuf\r\n\r\n", transport.Response{}},
-		{"404 Not Found\r\n\r\nno such group: g\n", transport.Response{Code: transport.UnknownGroup, Text: "no such group: g"}},
-		{"500 Internal Server Error\r\n\r\ndown\n", transport.Response{Code: transport.Origin, Text: "down"}},
-	} {
-		addr := strange(t, func(r *http.Request) string {
-			if r.Header.Get("Upgrade") != "" {
-				return "HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n"
-			}
-			return "HTTP/1.1 " + withLength(test.reply)
-		})
-		c := connect(t, transport.ClientConfig{Addr: addr, GroupcacheCompat: true})
-		got := must(t, c, transport.Request{Group: "g", Peer: true})
-		if got.Code != test.want.Code || got.Text != test.want.Text || string(got.Value) != string(test.want.Value) || got.MinuteQPS != test.want.MinuteQPS {
-			t.Errorf("%.60q: got %+v", test.reply, got)
+func TestAReplyOfGroupcacheIsRefused(t *testing.T) {
+	addr := strange(t, func(r *http.Request) string {
+		if r.Header.Get("Upgrade") != "" {
+			return "HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n"
 		}
-		strict := connect(t, transport.ClientConfig{Addr: addr})
-		if resp, err := strict.Do(within(t), transport.Request{Group: "g", Peer: true}); err == nil {
-			t.Errorf("%.60q: got %v without being asked for", test.reply, resp.Code)
-		}
+		return "HTTP/1.1 " + withLength("200 OK\r\nContent-Type: application/x-protobuf\r\n\r\n")
+	})
+	c := connect(t, transport.ClientConfig{Addr: addr})
+	if resp, err := c.Do(within(t), transport.Request{Group: "g", Peer: true}); err == nil {
+		t.Errorf("got %v", resp.Code)
 	}
 }
 

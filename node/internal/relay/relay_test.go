@@ -5,7 +5,6 @@ import (
 	"errors"
 	"maps"
 	"net"
-	"net/http"
 	"net/netip"
 	"slices"
 	"strings"
@@ -204,35 +203,6 @@ func TestARelayForwardsOnlyToMembersAndOnlyDirectly(t *testing.T) {
 		}
 		if got := len(members['a'].requests()) + len(members['c'].requests()); got != 2 {
 			t.Errorf("%d requests have arrived, want only the two of the write", got)
-		}
-	})
-}
-
-// A client answers a probe itself once it knows that its server runs golang/groupcache.
-func TestACrashOfAGroupcacheServerIsNoCutLink(t *testing.T) {
-	inCluster(t, "abc", func(t *testing.T, members map[rune]*member) {
-		host := simnet.New(simnet.Config{}).Host(netip.MustParseAddr("127.0.0.1"))
-		addr := netip.MustParseAddrPort("127.0.0.1:80")
-		_, listener, err := host.Listen(addr)
-		if err != nil {
-			t.Fatal(err)
-		}
-		groupcache := &http.Server{Handler: http.NotFoundHandler(), ReadHeaderTimeout: time.Second}
-		go func() { _ = groupcache.Serve(listener) }() // until Close
-		dial := func(ctx context.Context, _, _ string) (net.Conn, error) { return host.Dial(ctx, addr) }
-		client := transport.NewClient(transport.ClientConfig{Addr: addr.String(), Dial: dial, GroupcacheCompat: true})
-		link := members['a'].NewLink(relay.Target{Name: "c", Process: 7}, client, func() {})
-		defer link.Close()
-		members['a'].links["c"] = link
-		if _, err := client.Do(t.Context(), transport.Request{Group: "g", Key: "k", Peer: true}); err != nil {
-			t.Error(err)
-		}
-		groupcache.Close()
-
-		members['b'].links["c"].Suspect()
-		time.Sleep(10 * time.Second)
-		if cuts := members['b'].Cuts(); len(cuts) > 0 {
-			t.Errorf("b reports the cuts %+v", cuts)
 		}
 	})
 }

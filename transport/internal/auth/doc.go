@@ -57,9 +57,6 @@
 //     value", sorted by bytes
 //  5. the 32 bytes of the SHA-256 of the body that was sent
 //
-// With --groupcache-compat and --peers, replies of golang/groupcache's servers to a GET are trusted
-// without a proof.
-//
 // # Proofs in frames
 //
 // The server sends its proof in Gocache-Proof, in hex, and the client sends its own as its first

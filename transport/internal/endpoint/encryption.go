@@ -29,10 +29,9 @@ type notEncrypted struct {
 const orTurnOff = "or set --encryption off (EncryptionOff)"
 
 var (
-	errNoKey      = &notEncrypted{text: "no cluster secret is configured"}
-	errNoAnswer   = &notEncrypted{text: "the member ignored the offer to encrypt; upgrade it, " + orTurnOff}
-	errTurnedOff  = &notEncrypted{text: "the member has encryption turned off"}
-	errGroupcache = &notEncrypted{text: "the member appears to run golang/groupcache"}
+	errNoKey     = &notEncrypted{text: "no cluster secret is configured"}
+	errNoAnswer  = &notEncrypted{text: "the member ignored the offer to encrypt; upgrade it, " + orTurnOff}
+	errTurnedOff = &notEncrypted{text: "the member has encryption turned off"}
 )
 
 func (n *notEncrypted) Error() string {
@@ -110,11 +109,8 @@ func (e *Endpoint) MaySendUnencrypted(cause error) bool {
 // TunnelObstacle returns why a request in HTTP should not try a tunnel, or nil. When it is time to
 // try again, only one caller gets nil. isRetry tells that caller to pass its result to EndRetry.
 func (e *Endpoint) TunnelObstacle() (isRetry bool, cause error) {
-	switch {
-	case !e.Keys.Current().Required():
+	if !e.Keys.Current().Required() {
 		return false, errNoKey
-	case e.IsGroupcache.Load() && e.offer() == auth.Off:
-		return false, errGroupcache
 	}
 	s := &e.state
 	s.mu.Lock()

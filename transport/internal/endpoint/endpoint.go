@@ -59,8 +59,7 @@ type Config struct {
 
 	WireVersion uint32 // that the member must have; if zero, any is accepted
 
-	MayUsePrefix     bool // the member may be served under wire.Prefix instead of Path
-	GroupcacheCompat bool // the member may run golang/groupcache
+	MayUsePrefix bool // the member may be served under wire.Prefix instead of Path
 
 	Encryption     auth.Encryption
 	MemberEncrypts bool // it is known that the member does not decline an offer of Auto
@@ -82,9 +81,6 @@ type Endpoint struct {
 	MayUsePrefix bool
 	UsesPrefix   atomic.Bool // the member has answered under wire.Prefix, and not under Base
 
-	GroupcacheCompat bool
-	IsGroupcache     atomic.Bool // the member runs golang/groupcache, as far as is known
-
 	wireVersion      uint32
 	OtherWireVersion atomic.Uint32 // the member's, if the latest upgrade has failed for it; else 0
 
@@ -99,7 +95,7 @@ type Endpoint struct {
 func New(ctx context.Context, cfg Config) *Endpoint {
 	e := &Endpoint{
 		Base: url.URL{Scheme: "http", Host: cfg.Addr, Path: cfg.Path}, Member: auth.EscapedName(cfg.Member), Token: cfg.Token, Keys: cfg.Keys,
-		Process: cfg.Process, Dial: cfg.Dial, Ctx: ctx, MayUsePrefix: cfg.MayUsePrefix, GroupcacheCompat: cfg.GroupcacheCompat,
+		Process: cfg.Process, Dial: cfg.Dial, Ctx: ctx, MayUsePrefix: cfg.MayUsePrefix,
 		encryption: cfg.Encryption, memberEncrypts: cfg.MemberEncrypts, wireVersion: cfg.WireVersion,
 		log: cfg.Logger, corrupt: cfg.Logger.Sample(&zerolog.BurstSampler{Burst: 1, Period: time.Second}),
 	}

@@ -258,7 +258,6 @@ func (e *Endpoint) readUpgradeReply(conn net.Conn) (_ http.Header, early []byte,
 	}
 	code := reply.Header.Get(wire.HeaderError)
 	upgraded := reply.StatusCode == http.StatusSwitchingProtocols && wire.Speaks(reply.Header.Get(wire.HeaderFrames))
-	e.IsGroupcache.Store(!upgraded && e.GroupcacheCompat && code == "")
 	if !upgraded {
 		refused := &refusedUpgrade{status: reply.Status}
 		refused.byMiddleware = reply.StatusCode == http.StatusNotImplemented && code == wire.Unavailable.String()

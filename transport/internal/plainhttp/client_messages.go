@@ -229,36 +229,3 @@ func readError(reply *http.Response) (wire.Response, error) {
 	v, err := wire.ParseVersion(reply.Header, wire.HeaderVersion)
 	return wire.Response{Code: code, Text: strings.TrimSuffix(string(text), "\n"), Version: v}, err
 }
-
-// isMemberReply reports whether a reply to a Get comes from a member, and not from
-// golang/groupcache's server.
-func isMemberReply(reply *http.Response) bool {
-	return reply.Header.Get(wire.HeaderError) != "" || reply.Header.Get("Content-Type") == wire.TypeRaw
-}
-
-// readGroupcache reads the reply of golang/groupcache's server to a Get. It is a message
-// GetResponse or, for an error, a text.
-func readGroupcache(reply *http.Response, r wire.Request) (wire.Response, error) {
-	if reply.StatusCode == http.StatusOK && reply.Header.Get("Content-Type") == wire.TypeProtobuf {
-		const around = 64 // for the fields other than the value
-		body, err := wire.ReadBody(reply.Body, reply.ContentLength, wire.ReplyLimit(r)+around)
-		if err != nil {
-			return wire.Response{}, fmt.Errorf("failed to read the value: %w", err)
-		}
-		return wire.ParseGroupcache(body, time.Now())
-	}
-	var code wire.Code
-	switch reply.StatusCode {
-	case http.StatusNotFound:
-		code = wire.UnknownGroup
-	case http.StatusInternalServerError:
-		code = wire.Origin
-	default:
-		return readReply(reply, r)
-	}
-	text, err := io.ReadAll(io.LimitReader(reply.Body, wire.MaxErrorText))
-	if err != nil {
-		return wire.Response{}, fmt.Errorf("failed to read the error response: %w", err)
-	}
-	return wire.Response{Code: code, Text: strings.TrimSuffix(string(text), "\n")}, nil
-}

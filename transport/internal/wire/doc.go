@@ -107,9 +107,8 @@
 // # Clients of groupcache
 //
 // Clients of golang/groupcache send no Accept, and encode a space as a plus. A member with
-// --groupcache-compat replies to them with GetResponse, and reads a plus as a space. It answers
-// such a request itself and asks no other member, because two rings may name each other's members
-// as the owner of a key.
+// --groupcache-compat replies to them with GetResponse, and reads a plus as a space. It asks no
+// server of groupcache in turn, because two rings may name each other's members as a key's owner.
 //
 // # Wire version
 //

@@ -221,21 +221,6 @@ func TestALoanTakesNoAllocation(t *testing.T) {
 	}
 }
 
-func FuzzGroupcache(f *testing.F) {
-	f.Add([]byte{0x0a, 1, 'v', 0x18, 1})
-	f.Fuzz(func(t *testing.T, b []byte) {
-		var want pb.GetResponse
-		theirs := proto.Unmarshal(b, &want)
-		got, ours := wire.ParseGroupcache(b, time.Unix(0, 0))
-		if theirs == nil && (ours != nil || string(got.Value) != string(want.Value)) || got.TTL < 0 || !(got.MinuteQPS >= 0) {
-			t.Fatalf("read %+v, %v for %v", got, ours, &want)
-		}
-		if theirs == nil && want.Expire > 0 && got.TTL <= 0 {
-			t.Fatalf("%d is a life of %v", want.Expire, got.TTL)
-		}
-	})
-}
-
 func BenchmarkReplies(b *testing.B) {
 	items := make([]wire.Response, 100)
 	for i := range items {

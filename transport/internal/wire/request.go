@@ -92,7 +92,7 @@ type Request struct {
 	Peer bool
 
 	// Groupcache says that the sender runs golang/groupcache. It may wait for a Get of this member
-	// at the same time. So the receiver answers the request itself, as for a member.
+	// at the same time. So the receiver must not ask a server of groupcache in turn.
 	Groupcache bool
 
 	// CachedOnly asks for what the member holds already. It is for a Get and a GetMany. The code
