@@ -87,7 +87,7 @@ func TestKilledMemberFailsOverAndRegainsItsKeys(t *testing.T) {
 	if awaitAgreement(t, waitTimeout, rest...) == hash {
 		t.Error("the ring of two is that of three")
 	}
-	again := serve(t, append(args, "--origin", "none")...)
+	again := serve(t, args...)
 	if got := awaitAgreement(t, waitTimeout, rest[0], rest[1], again); got != hash {
 		t.Errorf("the ring is %s once the member is back, want %s as before", got, hash)
 	}

@@ -66,12 +66,13 @@ func TestClientsWaitUntilSeedsAreTried(t *testing.T) {
 		})
 	}
 	c := p.memcachedClient()
-	ask("memcached", func() error { return c.ask("add a 0 0 1\r\nx\r\n", "STORED\r\n") })
+	// A member whose only seed is silent founds no cluster, so it gives out no lock.
+	ask("memcached", func() error { return c.ask("add a 0 0 1\r\nx\r\n", "SERVER_ERROR") })
 	for _, addr := range ports[:2] {
 		ask(addr, func() error {
 			got, err := (&process{listen: addr}).do(http.MethodPut, value("locks", "b"), "x")
-			if err == nil && got.code != http.StatusNoContent {
-				err = fmt.Errorf("status %d", got.code)
+			if err == nil && !strings.Contains(got.body, "no quorum") {
+				err = fmt.Errorf("got %v", got)
 			}
 			return err
 		})
@@ -110,16 +111,15 @@ func TestMutualSeedsStartingTogetherServeClients(t *testing.T) {
 	}
 }
 
-// A port that refuses connections does not prove that its member has stopped serving.
-func TestFlushAllFailsWhileAMemberIsUnreachable(t *testing.T) {
+// A silent member may still serve what the flush should drop.
+func TestFlushAllFailsWhileOneOfTwoMembersIsSilent(t *testing.T) {
 	t.Parallel()
-	nodes := cluster(t, 2, memcached, "--group", "pages=1MiB")
-	nodes[1].signal(syscall.SIGKILL)
-	nodes[1].exitCode()
+	nodes := cluster(t, 2, memcached, "--gossip-profile", "lan", "--group", "pages=1MiB")
+	nodes[1].signal(syscall.SIGSTOP)
 	c := nodes[0].memcachedClient()
-	for range 2 { // the first attempt may still use a connection to the dead member
+	for range 2 { // the first attempt still has a lease
 		io.WriteString(c, "flush_all\r\n")
-		if line, err := c.replies.ReadString('\n'); !strings.HasPrefix(line, "SERVER_ERROR the outcome is unknown") {
+		if line, err := c.replies.ReadString('\n'); !strings.HasPrefix(line, "SERVER_ERROR") {
 			t.Errorf("got %q, %v", line, err)
 		}
 	}

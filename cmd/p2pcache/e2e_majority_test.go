@@ -21,7 +21,7 @@ func serveThree(t *testing.T, isStatic bool, args ...string) (members []*process
 	t.Helper()
 	addrs := freePorts(t, 3)
 	for _, addr := range addrs {
-		own := []string{"--gossip", addr, "--join", strings.Join(addrs, ",")}
+		own := []string{"--listen", freePorts(t, 1)[0], "--gossip", addr, "--join", strings.Join(addrs, ",")}
 		if isStatic {
 			own = []string{"--listen", addr, "--peers", strings.Join(addrs, ",")}
 		}
@@ -141,12 +141,12 @@ func TestAStaticMemberWithoutMostPeersAcknowledgesNothingAndBecomesReady(t *test
 
 func TestAPutJustAfterTheReadyLineWorks(t *testing.T) {
 	t.Parallel()
-	addrs := freePorts(t, 3)
+	addrs := freePorts(t, 5)
 	group := []string{"--group", "g=1MiB", "--origin", "none"}
 	for _, args := range [][]string{
-		{"--gossip", addrs[0]},
+		{"--listen", addrs[3], "--gossip", addrs[0]},
 		{"--join", addrs[0]},
-		{"--gossip", addrs[1], "--join", addrs[1]},
+		{"--listen", addrs[4], "--gossip", addrs[1], "--join", addrs[1]},
 		{"--listen", addrs[2], "--peers", addrs[2]},
 		{"--gossip", "off"},
 	} {
