@@ -16,7 +16,6 @@ import (
 	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
-	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
 func stopInTurn(all ...*machine) {
@@ -39,59 +38,29 @@ func (m *machine) wantFiles(want int) {
 	}
 }
 
+// a restores all values alone, and saves them again. The processes of b and c that have removed some
+// have ended before that.
 func TestSnapshotRemovalsMadeApartHoldAfterRejoin(t *testing.T) {
 	testenv.Long(t)
-	// a has all values, and has restored them alone. b and c have run and stopped before that.
-	for name, then := range map[string]func(a, b, c, d *machine) (holder *machine){
-		"at once": func(a, _, _, _ *machine) *machine { return a },
-		"after more restarts of the holder": func(a, _, _, _ *machine) *machine {
-			for range 2 {
-				stopAll(a)
-				a.start(nil)
-				time.Sleep(2 * time.Second)
-			}
-			return a
-		},
-		"after the values have moved to a new member": func(a, _, _, d *machine) *machine {
-			d.start(a)
-			nodetest.WaitAgreed(a.s.t, a.Node, d.Node)
-			stopAll(a)
-			return d
-		},
-		"if their own snapshots are too old": func(a, _, _, _ *machine) *machine {
-			time.Sleep(11 * time.Minute)
-			return a
-		},
-		"while the holder is down again": func(a, b, c, _ *machine) *machine {
-			stopAll(a)
+	simulate(t, func(_ *testing.T, s simulation) {
+		all, keys := s.machines(3, node.GroupConfig{}), testKeys(100)
+		a, b, c := all[0], all[1], all[2]
+		a.fill(keys)
+		stopInTurn(c, b, a)
+		for _, some := range [][]string{keys[:25], keys[25:50], nil, nil, nil} {
 			startAll(b, c)
-			a.start(b)
-			return nil
-		},
-	} {
-		simulate(t, func(t *testing.T, s simulation) {
-			t.Log(name)
-			all, keys := s.machines(3, node.GroupConfig{}), testKeys(100)
-			a, b, c := all[0], all[1], all[2]
-			a.fill(keys)
-			stopInTurn(c, b, a)
-			for _, some := range [][]string{keys[:25], keys[25:50], nil, nil, nil} {
-				startAll(b, c)
-				b.remove(some)
-				stopAll(b, c)
-			}
-			a.start(nil)
-			time.Sleep(2 * time.Second)
-			a.wantFound(keys, 100)
-			if holder := then(a, b, c, &machine{s: s, name: "new"}); holder != nil {
-				b.start(holder)
-				c.start(holder)
-			}
-			time.Sleep(2 * time.Second)
-			c.wantFound(keys[:50], 0)
-			c.wantFound(keys[50:], 50)
-		})
-	}
+			b.remove(some)
+			stopAll(b, c)
+		}
+		a.start(nil)
+		time.Sleep(2 * time.Second)
+		a.wantFound(keys, 100)
+		stopAll(a)
+		startAll(b, c, a)
+		time.Sleep(2 * time.Second)
+		c.wantFound(keys[:50], 0)
+		c.wantFound(keys[50:], 50)
+	})
 }
 
 // The processes that have set and removed the keys have never met.

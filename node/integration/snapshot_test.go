@@ -456,8 +456,10 @@ func onStaticList(all ...*machine) (start func(i int)) {
 			m.s.t.Fatal(err)
 		}
 	}
-	for i, m := range all {
+	for _, m := range all {
 		m.Close()
+	}
+	for i := range all {
 		start(i)
 	}
 	time.Sleep(time.Second)

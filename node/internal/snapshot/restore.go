@@ -241,7 +241,8 @@ func (r *restore) awaitMembers(ctx context.Context, k *Keeper) error {
 	}
 	for pause := firstPause; ; pause = n.backOff(ctx, pause) {
 		answers, err := r.askAll(ctx, false)
-		if err == nil && len(answers) == 1 && !r.isParked() && !r.wasAlone() && time.Since(began) < meetWithin {
+		mayMeetOthers := !r.isParked() && !r.wasAlone() && time.Since(began) < meetWithin
+		if err == nil && len(answers) == 1 && mayMeetOthers && ctx.Err() == nil {
 			continue
 		}
 		r.showAnswers(ctx, err)
