@@ -32,6 +32,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/machine"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/recheck"
+	"github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
@@ -44,6 +45,7 @@ type Config struct {
 	Peers   *peers.Set
 	Recheck *recheck.Signal
 	Machine machine.Machine
+	Slow    *slow.Watch // the Node advances its clock
 
 	Term       time.Duration // see view.Profile
 	MinMembers int           // see node.Config
@@ -150,14 +152,12 @@ func (n *Node) run() {
 		if n.cfg.Machine.Running != nil {
 			n.cfg.Machine.Running()
 		}
+		n.cfg.Slow.Tick()
 		if isIdle := n.tick(); !isIdle {
-			timer.Reset(min(n.cfg.Term/ticksPerTerm, maxTick))
+			timer.Reset(min(n.cfg.Term/ticksPerTerm, slow.TickEvery))
 		}
 	}
 }
-
-// maxTick keeps greetings frequent with a slow gossip profile.
-const maxTick = 200 * time.Millisecond
 
 func (n *Node) tick() (isIdle bool) {
 	n.input(func(now view.Time) {

@@ -148,8 +148,17 @@ func (v *View) HasMixedOrigins() bool { return v.isMixed }
 // HasSamePlacement reports whether the keys have had the same holders from one view to the other,
 // and no member was excluded.
 func (v *View) HasSamePlacement(other *View) bool {
-	return v.ID == other.ID && v.current() == other.current()
+	return v.PlacementID() == other.PlacementID()
 }
+
+// PlacementID identifies a run of views with the same placement. Unlike a View, it is small.
+type PlacementID struct {
+	self      uint64
+	placement *placement
+}
+
+// PlacementID returns a value that is equal for two views if HasSamePlacement is true.
+func (v *View) PlacementID() PlacementID { return PlacementID{v.ID, v.current()} }
 
 // IsMoving reports whether members may have entries of keys that they do not hold.
 func (v *View) IsMoving() bool { return len(v.periods) > 1 || len(v.restoring) > 0 }
@@ -174,6 +183,16 @@ func (v *View) Acts(hash uint64) bool {
 	}
 	me := v.current().holders[v.self]
 	return !slices.ContainsFunc(v.uncleared(), func(p period) bool { return p.ring.Len() > 0 && p.owner(hash) != me })
+}
+
+// FormerOwner returns the name of another process that may still act on the keys with hash, or "".
+func (v *View) FormerOwner(hash uint64) string {
+	for _, p := range v.uncleared() {
+		if i := p.ring.Owner(hash); i >= 0 && p.holders[i].id != v.ID {
+			return p.ring.Members()[i].Name
+		}
+	}
+	return ""
 }
 
 // HasLostKeys reports whether a key that this node owns in the view from may have another owner now.
@@ -251,7 +270,8 @@ func (v *View) HasLeasedOutsider(hash uint64) bool {
 // Receivers returns the holders of the keys with hash to which this node must send its entry.
 //
 // A node that gives up an entry sends it to the new holders. One that keeps it does so too, unless
-// the placement has changed only once, and a member that gives it up is there to do that. One that
+// the placement has changed only once, and a member that gives it up is there to do that. A former
+// owner relies on nobody, because replicas may have evicted the entry. One that
 // leaves the ring also sends it to the owner, which may have evicted its own copy.
 func (v *View) Receivers(hash uint64) (receivers []*Peer) {
 	var now, before [usualReplicas]holder
@@ -278,6 +298,9 @@ func (v *View) Receivers(hash uint64) (receivers []*Peer) {
 func (v *View) hasOtherSender(hash uint64, holders []holder) bool {
 	var few [usualReplicas]holder
 	had := v.periods[0].appendHolders(few[:0], hash)
+	if len(had) > 0 && had[0].id == v.ID && holders[0].id != v.ID {
+		return false
+	}
 	givesUp := func(h holder) bool {
 		p := v.byID[h.id]
 		return p != nil && !slices.Contains(holders, h) && (p.Draining || slices.Contains(v.current().holders, h))

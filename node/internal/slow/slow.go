@@ -50,15 +50,10 @@ const (
 	Lease         Reason = "the member did not respond, so its near-cache lease on the key had to expire"
 	Replica       Reason = "the member has a replica of the key"
 	Told          Reason = "the member may have a stale value that must be invalidated"
-	Failed        Reason = "the member failed recently, and writes are still sent to it"
 	RemoveAll     Reason = "a purge or prefix invalidation must reach all members"
 	Remover       Reason = "the member started a purge or prefix invalidation, which blocks writes"
-	Unconfirmed   Reason = "the member has not confirmed a change of key ownership"
-	StillWriting  Reason = "the member must finish its earlier writes before it confirms a change of key ownership"
-	Lender        Reason = "the member is down, and the near-cache leases that it granted had to expire"
+	FormerOwner   Reason = "the member has owned the key, and may still serve it"
 	OldValue      Reason = "the member may have the current value, which the update needs"
-	Snapshot      Reason = "the restore of the group's snapshot is waiting for the member"
-	Question      Reason = "the member was slow to report its groups"
 )
 
 // Time is a reading of the clock of a Watch.

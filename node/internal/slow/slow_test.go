@@ -96,7 +96,7 @@ func TestAWaitAddsUpTheTimeOfEachMember(t *testing.T) {
 				t.Fatal("no time has passed")
 			}
 			for name := range strings.FieldsSeq(awaited) {
-				step.Blame(name, slow.Unconfirmed)
+				step.Blame(name, slow.FormerOwner)
 			}
 		}
 		step.End()
