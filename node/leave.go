@@ -31,7 +31,8 @@ const noQuorumShare = 10
 //
 // [Config.DrainTimeout] and ctx limit the total time. If time runs out, Leave skips the remaining
 // work and returns an error. It fails with [ErrEntriesLost] if entries without an origin are lost,
-// unless there is neither a member that stays nor a SnapshotDir. The node is closed either way. Additional calls wait for the first one, or until their own ctx ends.
+// unless there is neither a member that stays nor a SnapshotDir. The node is closed either way.
+// Additional calls wait for the first one, or until their own ctx ends.
 func (n *Node) Leave(ctx context.Context) error {
 	ctx, first := cmp.Or(ctx, context.Background()), false
 	n.leaving.Do(func() {

@@ -15,13 +15,3 @@ func (l AdaptiveLimit) Limit() int                          { return int(l.l.lim
 func HandOverPace(bytes float64) (serving, leaving float64) {
 	return rateFor(bytes, shareTime), rateFor(bytes, leaveTime)
 }
-
-// MaxHints is the bound that tests must reach.
-const MaxHints = maxHints
-
-// Hints returns how many hints a group has.
-func (rb *Rebalancer) Hints() int {
-	rb.hints.mu.Lock()
-	defer rb.hints.mu.Unlock()
-	return rb.hints.count
-}

@@ -40,9 +40,9 @@ type Rebalancer struct {
 
 	IsAuxiliary bool // its entries are a library's, and not the program's
 
-	distributions atomic.Int64 // the running calls of Distribute, which sweep for a transfer
-	declined      atomic.Int64 // entries since the last line in the log
-	completed     *peers.View  // the last for which all entries were moved; for run alone
+	distributions atomic.Int64      // the running calls of Distribute, which sweep for a transfer
+	declined      atomic.Int64      // entries since the last line in the log
+	completed     peers.PlacementID // the last for which all entries were moved; for run alone
 }
 
 // isEmpty reports whether the group has no entry, and no load that could store one.
@@ -152,9 +152,9 @@ func (m *Manager) move(ctx context.Context, open *peers.View) (isDone bool) {
 		switch {
 		case v.Tag != open.Tag:
 			return false
-		case !v.HasEarlierPlacements(), rb.completed != nil && v.HasSamePlacement(rb.completed):
+		case !v.HasEarlierPlacements(), v.PlacementID() == rb.completed:
 		case rb.isEmpty():
-			rb.completed = v
+			rb.completed = v.PlacementID()
 		default:
 			transfers, moving = append(transfers, &transfer{manager: m, rebalancer: rb, view: v}), append(moving, rb)
 		}

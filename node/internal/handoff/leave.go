@@ -3,6 +3,7 @@ package handoff
 import (
 	"context"
 	"iter"
+	"slices"
 	"time"
 
 	"github.com/p2pcache/p2pcache/internal/deadline"
@@ -18,7 +19,14 @@ func (m *Manager) IsLeaving() bool { return m.departure.Load() != nil }
 
 // BeginLeave says that the node shuts down, and has until end for its handoff. Call it before the
 // node asks to leave the view.
-func (m *Manager) BeginLeave(end time.Time) { m.departure.Store(&departure{end}) }
+func (m *Manager) BeginLeave(end time.Time) {
+	m.departure.Store(&departure{end})
+	m.progress.update(func(p *progress) {
+		if !p.Running {
+			p.Progress = Progress{Leaving: true}
+		}
+	})
+}
 
 // Leave waits until this node has handed over its entries, or cannot. Those that no member has taken
 // stay in the store. saves says that a snapshot takes them. Leave fails if ctx ends, or if entries
@@ -27,7 +35,7 @@ func (m *Manager) Leave(ctx context.Context, saves bool) error {
 	logged := make(chan struct{})
 	defer close(logged)
 	m.cfg.Tasks.Go(func() { m.logProgress(logged) })
-	isDrained := m.awaitDrained(ctx)
+	isDrained := m.awaitDrained(ctx, !saves && m.hasIrreplaceable())
 	m.Stop()
 	var late error
 	if !isDrained {
@@ -36,12 +44,24 @@ func (m *Manager) Leave(ctx context.Context, saves bool) error {
 	return m.report(m.leftover(), saves, late)
 }
 
+func (m *Manager) hasIrreplaceable() bool {
+	return slices.ContainsFunc(m.all(), func(rb *Rebalancer) bool {
+		return rb.isIrreplaceable() && rb.Store.Raw.Stats().Owned.Entries > 0
+	})
+}
+
 // awaitDrained returns false if ctx ends first, or no view will come in which this node is leaving.
-func (m *Manager) awaitDrained(ctx context.Context) bool {
+//
+// If the entries exist nowhere else, one of two members waits for a lost quorum, because the other
+// cannot have excluded it.
+func (m *Manager) awaitDrained(ctx context.Context, hasOnlyCopies bool) bool {
 	a := m.cfg.Authority
 	for {
 		changed := a.Changes()
-		if v := a.View(); !v.IsMember || a.IsStuck() || (len(v.Others) == 0 && !v.IsLeaving()) {
+		v := a.View()
+		isAlone := len(v.Others) == 0 && !v.IsLeaving()
+		isPatient := hasOnlyCopies && len(v.Others) == 1
+		if !v.IsMember || isAlone || (a.IsStuck() && !isPatient) {
 			return false
 		}
 		select {

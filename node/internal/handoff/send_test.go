@@ -4,7 +4,6 @@ import (
 	"context"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -12,7 +11,6 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/handoff/internal/pb"
 	"github.com/p2pcache/p2pcache/node/internal/message"
-	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -20,7 +18,7 @@ import (
 type receiver struct{ keys []string }
 
 func (h *receiver) serve(batch []byte) transport.Response {
-	return handoff.ServeBatch(context.Background(), batch, time.Second, func(_ context.Context, m *message.Handoff) transport.Code {
+	return handoff.ServeBatch(context.Background(), batch, func(_ context.Context, m *message.Handoff) transport.Code {
 		h.keys = append(h.keys, m.Key)
 		if m.Key == "old" {
 			return transport.Superseded
@@ -51,22 +49,4 @@ func TestEachEntryOfABatchHasItsOwnResult(t *testing.T) {
 	if resp := h.serve(batch[:len(batch)-1]); resp.Code != transport.BadRequest || len(h.keys) > 2 {
 		t.Errorf("a truncated batch gives %v, and the handler has got %q", resp.Code, h.keys)
 	}
-}
-
-func TestTheWaitsOfABatchsEntriesDoNotAddUp(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const term = time.Second
-		batch, err := proto.Marshal(&pb.Batch{Entries: slices.Repeat([]*pb.Entry{{Key: []byte("k"), Version: 1}}, 100)})
-		if err != nil {
-			t.Fatal(err)
-		}
-		began := time.Now()
-		reply := handoff.ServeBatch(t.Context(), batch, term, func(ctx context.Context, _ *message.Handoff) transport.Code {
-			task.Sleep(ctx, term)
-			return transport.OK
-		})
-		if took := time.Since(began); took > 3*term || len(reply.Value) != 100 {
-			t.Errorf("%d entries have taken %v", len(reply.Value), took)
-		}
-	})
 }

@@ -266,8 +266,9 @@ func (t *transfer) finish() bool {
 			t.drop(hash, key, version)
 		}
 	}
-	if t.isCurrent() {
-		rb.completed = t.view
+	if !t.isCurrent() {
+		return false
 	}
-	return rb.completed == t.view
+	rb.completed = t.view.PlacementID()
+	return true
 }

@@ -4,9 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
-	"github.com/p2pcache/p2pcache/node/internal/nearcache/internal/pb"
 )
 
 func TestReplyOvertakenByRevocationLeavesNoCopy(t *testing.T) {
@@ -74,7 +72,7 @@ func TestReplyThatRenewsNoLeaseCoversNoLateCaller(t *testing.T) {
 		time.Sleep(lease)
 		owner.write("other")
 		open := b.ask(owner, "k").answer()
-		owner.phase.Behind.Store(true)
+		owner.lease.isOver.Store(true)
 		refused := b.ask(owner, "other").answer()
 		time.Sleep(moment)
 		for _, f := range []*fetch{open.finish(), refused.finish()} {
@@ -110,15 +108,6 @@ func TestCopyIsNotServedIfLoanEndsDuringRead(t *testing.T) {
 	})
 }
 
-func TestLoanWithoutLeaseNeedsNoHeartbeat(t *testing.T) {
-	inPair(t, func(c *cluster, _, b *member) {
-		b.store.Set("k", lru.Entry{Kind: lru.Hot, Tag: uint64(b.Unleased().Tag(0, 0))})
-		if !b.keepsServing("k", 3*lease) || c.requests(pb.Kind_RENEW) != 0 {
-			t.Error("the copy needs a lease")
-		}
-	})
-}
-
 func TestLoansNeverHaveTheSameNumber(t *testing.T) {
 	inCluster(t, 3, func(c *cluster, owner *member, others []*member) {
 		b := others[0]
@@ -134,7 +123,8 @@ func TestLoansNeverHaveTheSameNumber(t *testing.T) {
 
 func TestTagHasTheTTLOfTheValue(t *testing.T) {
 	const year = 365 * 24 * time.Hour
-	inPair(t, func(_ *cluster, _, b *member) {
+	inPair(t, func(_ *cluster, owner, b *member) {
+		b.borrow(owner, "k")
 		for _, test := range []struct{ ttl, life, left, want time.Duration }{
 			{0, 0, 0, 0},
 			{time.Minute, 0, time.Second, 0},
@@ -144,7 +134,7 @@ func TestTagHasTheTTLOfTheValue(t *testing.T) {
 			{time.Minute, time.Second, time.Second, time.Second},
 			{time.Second, 70 * year, time.Second, time.Second + (1<<40-2)*time.Millisecond},
 		} {
-			tag := b.Unleased().Tag(test.ttl, test.life)
+			tag := b.From(owner.id).Tag(test.ttl, test.life)
 			if got, ok := tag.ValueTTL(test.left), b.LoanOf("k", tag) != nil; got != test.want || !ok {
 				t.Errorf("%+v: the life is %v; the tag has its loan: %v", test, got, ok)
 			}

@@ -15,9 +15,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/authority"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
-	"github.com/p2pcache/p2pcache/node/internal/memberstate"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache/internal/pb"
 	"github.com/p2pcache/p2pcache/node/internal/recheck"
@@ -48,6 +48,12 @@ type request struct {
 	*pb.Message
 }
 
+// viewLease implements nearcache.Authority.
+type viewLease struct{ isOver atomic.Bool }
+
+func (l *viewLease) ID() uint64   { return 0 }
+func (l *viewLease) Serves() bool { return !l.isOver.Load() }
+
 // member is a Node with one group, and a tiny store. A value is the number of its key's writes.
 type member struct {
 	nearcache.Node
@@ -55,7 +61,7 @@ type member struct {
 
 	cluster *cluster
 	id      nearcache.ID
-	phase   memberstate.Phase
+	lease   viewLease
 	recheck recheck.Signal
 	keys    *keystate.Table // of the group that was opened last
 	store   *lru.Cache      // likewise; it counts the hits that borrowers report
@@ -105,7 +111,7 @@ func (c *cluster) start() *member {
 	tasks := new(task.Scope)
 	c.t.Cleanup(func() { tasks.Close(time.Hour) })
 	m.Init(nearcache.Config{
-		Context: c.t.Context(), Tasks: tasks, Lease: lease, MemberState: &memberstate.Node{Phase: &m.phase}, Recheck: &m.recheck,
+		Context: c.t.Context(), Tasks: tasks, Lease: lease, Authority: &m.lease, Recheck: &m.recheck,
 	})
 	m.Coordinator = m.open("group", directoryBytes)
 	c.members = append(c.members, m)
@@ -120,7 +126,7 @@ func (m *member) open(name string, directoryBytes int64) *nearcache.Coordinator 
 	}
 	m.keys, m.store = new(keystate.Table), store
 	m.keys.Init(keystate.Config{
-		MemberState: new(memberstate.Node), Context: m.cluster.t.Context(), Storing: m.cluster.t.Context(),
+		Authority: new(authority.Node), Context: m.cluster.t.Context(), Storing: m.cluster.t.Context(),
 		Clock: new(hlc.Clock), Cache: store, Hash: xxhash.Sum64String,
 	})
 	c := m.NewCoordinator(nearcache.CoordinatorConfig{
@@ -451,7 +457,7 @@ func TestCloseRevokesAllAndEndsLending(t *testing.T) {
 func TestCloseLeavesNoCopyAndDelaysNoWrite(t *testing.T) {
 	inPair(t, func(_ *cluster, owner, b *member) {
 		b.borrow(owner, "k")
-		if b.Close(); b.serves("k") || b.From(owner.id) != nil || b.Unleased() != nil {
+		if b.Close(); b.serves("k") || b.From(owner.id) != nil {
 			t.Error("it serves a copy, or has a loan")
 		}
 		if took := owner.write("k"); took != 0 {

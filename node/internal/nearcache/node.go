@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/p2pcache/p2pcache/node/internal/authority"
 	"github.com/p2pcache/p2pcache/node/internal/machine"
 	"github.com/p2pcache/p2pcache/node/internal/recheck"
 	"github.com/p2pcache/p2pcache/node/internal/slow"
@@ -33,12 +32,18 @@ type Member struct {
 	Link Link
 }
 
+// Authority has the methods of authority.Node that a Node needs.
+type Authority interface {
+	ID() uint64
+	Serves() bool
+}
+
 // Config is what a Node needs of its member.
 type Config struct {
 	Context   context.Context // ends when the member is closed
 	Tasks     *task.Scope
 	Lease     time.Duration // the duration of the leases that this member grants
-	Authority *authority.Node
+	Authority Authority
 	Recheck   *recheck.Signal // announces leases that end early, or are renewed after expiry
 	Machine   machine.Machine
 	Slow      *slow.Watch

@@ -125,28 +125,6 @@ func TestLeaveWaitsOneLeaseForUnresponsiveOwner(t *testing.T) {
 	})
 }
 
-func TestPauseEndsLeasesButKeepsCopies(t *testing.T) {
-	inPair(t, func(_ *cluster, owner, b *member) {
-		b.borrow(owner, "k")
-		b.EndLeases()
-		if time.Sleep(moment); b.serves("k") || !b.servesSoon("k") {
-			t.Error("the copy must be served after a heartbeat, and not before")
-		}
-	})
-}
-
-// The clock has stood still, so the reply seems to be in time.
-func TestPauseKeepsEarlierRequestsFromRenewingTheLease(t *testing.T) {
-	inPair(t, func(c *cluster, owner, b *member) {
-		c.cut()
-		f := b.ask(owner, "k").answer()
-		b.EndLeases()
-		if time.Sleep(moment); f.finish().covered.After(f.asked) || b.serves("k") {
-			t.Error("the reply covers late callers, or its copy is served")
-		}
-	})
-}
-
 // A request comes from the network. Whatever it says, a write still ends within a lease, and
 // revokes the copies of the members that have not sent it.
 func FuzzServe(f *testing.F) {
@@ -237,11 +215,9 @@ func (m *member) get(owner *member, key string) (value int, hit bool) {
 
 // disturb does something rare to a member.
 func (m *member) disturb() {
-	switch rand.N(4) {
+	switch rand.N(3) {
 	case 0:
 		m.RevokeAll()()
-	case 1:
-		m.EndLeases()
 	default:
 		m.know(m.cluster.members[rand.N(len(m.cluster.members))])
 		time.Sleep(rand.N(lease))

@@ -81,9 +81,9 @@ func TestLeaseRenewalHasAllOpenRevocations(t *testing.T) {
 		time.Sleep(lease)
 		owner.write("k")
 		c.delay(func(request) (there, back time.Duration) { return 0, lost })
-		owner.phase.Behind.Store(true) // so that no request follows the reply that is lost
+		owner.lease.isOver.Store(true) // so that no request follows the reply that is lost
 		b.servesSoon("other")
-		owner.phase.Behind.Store(false)
+		owner.lease.isOver.Store(false)
 		c.delayKind(pb.Kind_REVOKE, lost, 0)
 		time.Sleep(3*lease/2 + moment)
 		b.serves("other") // starts a heartbeat
@@ -199,11 +199,11 @@ func TestLeaseIsNotRenewedWhileARevocationIsOverdue(t *testing.T) {
 func TestLeaseIsRefusedAfterPossiblyMissedWrites(t *testing.T) {
 	inPair(t, func(_ *cluster, owner, b *member) {
 		b.borrow(owner, "k")
-		owner.phase.Behind.Store(true)
+		owner.lease.isOver.Store(true)
 		if b.keepsServing("k", lease); b.serves("k") || b.borrows(owner, "other") {
 			t.Error("it renews the lease, or lends a key")
 		}
-		owner.phase.Behind.Store(false)
+		owner.lease.isOver.Store(false)
 		if time.Sleep(lease); !b.serves("k") {
 			t.Error("the copy is not served again")
 		}

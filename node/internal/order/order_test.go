@@ -8,16 +8,15 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/authority"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
-	"github.com/p2pcache/p2pcache/node/internal/memberstate"
 	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/task"
-	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -36,12 +35,11 @@ type member struct {
 	mustTell func() bool // nil: always
 	lend     func()      // is called for each reply to a write that has succeeded; may be nil
 
-	mu     sync.Mutex // guards following
-	owner  *member    // of all keys
-	link   link       // to the owner
-	static bool
-	refuse error                                             // what Begin returns
-	tell   func(applied message.Propagation) (newest uint64) // nil: nobody knows anything newer
+	mu     sync.Mutex                        // guards following
+	owner  *member                           // of all keys
+	link   link                              // to the owner
+	refuse error                             // what Begin returns
+	tell   func(applied message.Propagation) // may be nil
 	told   []message.Propagation
 
 	borrows int // how many attempts have not ended
@@ -74,9 +72,10 @@ func newMember(t *testing.T, name string, configure ...func(*order.Config)) *mem
 	clock := new(hlc.Clock)
 	m.store = order.Store{
 		Cache: cache, KeyState: new(keystate.Table), Clock: clock, Expiry: &expiry.Policy{Clock: clock}, Sizes: new(meter.Sizes), MaxValueBytes: 4 << 20,
+		Authority: new(authority.Node), Record: func(string, uint64, bool) {},
 	}
 	m.store.Expiry.SetTimes(expiry.Times{})
-	m.store.KeyState.Init(keystate.Config{Context: t.Context(), Tasks: new(task.Scope), MemberState: new(memberstate.Node), Clock: m.store.Clock, Cache: cache, Hash: hash})
+	m.store.KeyState.Init(keystate.Config{Context: t.Context(), Tasks: new(task.Scope), Authority: m.store.Authority, Clock: m.store.Clock, Cache: cache, Hash: hash})
 	t.Cleanup(node.Close)
 	loans := new(nearcache.Node).NewCoordinator(nearcache.CoordinatorConfig{KeyState: m.store.KeyState})
 	cfg := order.Config{
@@ -94,7 +93,7 @@ func newMember(t *testing.T, name string, configure ...func(*order.Config)) *mem
 		},
 		Propagate: m.tellOthers, MustPropagate: func(uint64) bool { return m.mustTell == nil || m.mustTell() },
 		Post:   func(uint64, message.Propagation, func(bool)) bool { return false },
-		Copies: m, Near: loans, Wrote: func(hash uint64, key string, version uint64, _ bool) { m.store.Remove(hash, key, version) },
+		Copies: m, Near: loans, Wrote: func(uint64, string, bool) {},
 	}
 	for _, change := range configure {
 		change(&cfg)
@@ -163,14 +162,14 @@ func (m *member) LendValue(message.Borrow, uint64, string, uint64) nearcache.Rec
 	return 0
 }
 
-func (m *member) Begin(context.Context, uint64, message.Op) (_ tenure.Running, err error) {
+func (m *member) Begin(context.Context, uint64, string) (_ authority.Running, err error) {
 	m.set(func() { err = m.refuse })
-	return tenure.Running{}, err
+	return authority.Running{}, err
 }
 
-func (m *member) TryBegin(uint64) (_ tenure.Running, ok bool) {
+func (m *member) TryBegin(uint64) (_ authority.Running, ok bool) {
 	m.set(func() { ok = m.refuse == nil })
-	return tenure.Running{}, ok
+	return authority.Running{}, ok
 }
 
 // replies takes the reply to a request that was started.
@@ -205,16 +204,14 @@ func (m *member) write(ctx context.Context, key string, c *message.Change) (mess
 	return result.Item, result.Err
 }
 
-func (m *member) IsStatic() bool { return m.static }
+func (m *member) AwaitWritable(context.Context) error { return nil }
 
-func (m *member) CheckWritable() error { return nil }
-
-func (m *member) tellOthers(_ context.Context, applied message.Propagation) (uint64, error) {
-	var tell func(message.Propagation) uint64
-	if m.set(func() { m.told, tell = append(m.told, applied), m.tell }); tell == nil {
-		return applied.Version, nil
+func (m *member) tellOthers(_ context.Context, _ uint64, applied message.Propagation) error {
+	var tell func(message.Propagation)
+	if m.set(func() { m.told, tell = append(m.told, applied), m.tell }); tell != nil {
+		tell(applied)
 	}
-	return tell(applied), nil
+	return nil
 }
 
 func (m *member) item(key string) (message.Item, bool) {

@@ -15,12 +15,12 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// Concurrent writes of a key take turns without waiting for each other's broadcasts.
-func TestOwnerSerializesWritesButNotBroadcasts(t *testing.T) {
+// Concurrent writes of a key take turns without waiting for each other's propagation.
+func TestOwnerSerializesWritesButNotTheirPropagation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const writes = 100
 		writer, owner := pair(t)
-		owner.tell = func(r message.Propagation) uint64 { time.Sleep(time.Second); return r.Version }
+		owner.tell = func(message.Propagation) { time.Sleep(time.Second) }
 		var returned sync.Map
 		var all sync.WaitGroup
 		began := time.Now()
@@ -99,7 +99,7 @@ func TestOwnerPropagatesDeleteOfMissingKey(t *testing.T) {
 func TestOwnerPropagatesWriteAfterCallerCancels(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		owner, told := newMember(t, "owner"), make(chan string)
-		owner.tell = func(r message.Propagation) uint64 { time.Sleep(time.Second); told <- string(r.Data); return r.Version }
+		owner.tell = func(r message.Propagation) { time.Sleep(time.Second); told <- string(r.Data) }
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
 		c := set("value")
@@ -111,40 +111,6 @@ func TestOwnerPropagatesWriteAfterCallerCancels(t *testing.T) {
 			t.Errorf("the others are told %q", got)
 		}
 	})
-}
-
-// Another member has loaded the key, and its clock is a minute ahead.
-func TestOwnerRaisesVersionOnlyWithoutLaterWrite(t *testing.T) {
-	for name, test := range map[string]struct {
-		change    message.Change
-		meanwhile func(t *testing.T, owner *member)
-		raised    bool
-		fails     bool
-		holds     string
-	}{
-		"nothing happens":     {set("v"), func(*testing.T, *member) {}, true, false, "v"},
-		"the key is written":  {set("v"), func(t *testing.T, m *member) { m.must(t, set("later")) }, false, false, "later"},
-		"the request expires": {set("v"), func(*testing.T, *member) { time.Sleep(5 * time.Second) }, false, true, "v"},
-		"it is a touch":       {message.Change{Op: message.Touch}, func(*testing.T, *member) {}, false, false, "old"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				writer, owner := pair(t)
-				writer.must(t, set("old"))
-				ahead := uint64(time.Now().Add(time.Minute).UnixNano())
-				owner.tell = func(message.Propagation) uint64 {
-					owner.tell = nil
-					test.meanwhile(t, owner)
-					owner.store.Clock.Observe(ahead)
-					return ahead
-				}
-				item, err := writer.write(t.Context(), key, &test.change)
-				if owner.holds(t, test.holds); item.Version > ahead != test.raised || (err != nil) != test.fails {
-					t.Errorf("got %+v, %v", item, err)
-				}
-			})
-		})
-	}
 }
 
 func TestOwnerPutsARemovalOfManyKeysBetweenTwoWrites(t *testing.T) {
@@ -171,7 +137,7 @@ func TestOwnerPutsARemovalOfManyKeysBetweenTwoWrites(t *testing.T) {
 			remove()
 			owner.store.KeyState.Holds.Release(prefix, 7)
 			held.Wait()
-			remove() // another member forwards it
+			remove() // it is repeated
 			owner.holds(t, "1")
 		})
 	}
@@ -321,22 +287,6 @@ func TestOwnerWaitsForNoOtherMemberForACancelledUpdate(t *testing.T) {
 	})
 }
 
-func TestOwnerDoesNotRaiseTheVersionOfACancelledWrite(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		owner, ahead := newMember(t, "owner"), uint64(time.Now().Add(time.Minute).UnixNano())
-		owner.tell = func(message.Propagation) uint64 {
-			time.Sleep(time.Second)
-			owner.store.Clock.Observe(ahead)
-			return ahead
-		}
-		o := owner.start(t, "v")
-		o.Cancel()
-		if got := <-o.replies; got.Code != transport.Unreachable || got.Version > ahead {
-			t.Errorf("got %+v", got)
-		}
-	})
-}
-
 func TestOwnerEndsOnlyTheResumedWriteThatPanics(t *testing.T) {
 	for value, kept := range map[string]transport.Code{
 		"panics when it is resumed": transport.Internal,
@@ -351,11 +301,10 @@ func TestOwnerEndsOnlyTheResumedWriteThatPanics(t *testing.T) {
 				}
 				return value != "panics in its reply" // so that the replies keep their order
 			}
-			owner.tell = func(r message.Propagation) uint64 {
+			owner.tell = func(r message.Propagation) {
 				if string(r.Data) == "panics when it is told" {
 					panic("a bug")
 				}
-				return r.Version
 			}
 			var panicked atomic.Bool
 			owner.lend = func() {

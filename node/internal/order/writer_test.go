@@ -194,36 +194,17 @@ func TestWriterGivesUpIfNobodyOrdersTheKey(t *testing.T) {
 	})
 }
 
-func TestWriterOnStaticListOrdersDeclinedSet(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		writer, owner := pair(t)
-		writer.static, owner.refuse = true, &message.Refusal{Code: message.NotOwner}
-		writer.must(t, set("1"))
-		c := increment()
-		if _, err := writer.write(t.Context(), key, &c); err == nil || len(writer.told) != 1 {
-			t.Errorf("the writer has told %d writes, and the increment returns %v", len(writer.told), err)
-		}
-		writer.holds(t, "1")
-	})
-}
-
 // constant is a Generator.
 type constant string
 
 func (c constant) Next() []byte { return []byte(c) }
 
-func TestOnlyOwnerTurnsRemoveIntoGeneratedSet(t *testing.T) {
+func TestOwnerTurnsRemoveIntoGeneratedSet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMember(t, "writer", func(cfg *order.Config) { cfg.Generator = constant("next") })
 		m.must(t, set("1"))
 		m.must(t, message.Change{Op: message.Remove})
 		m.holds(t, "next")
-
-		m.static = true
-		m.owner = newMember(t, "owner")
-		m.owner.refuse = &message.Refusal{Code: message.NotOwner}
-		m.must(t, message.Change{Op: message.Remove})
-		m.holds(t, "")
 	})
 }
 

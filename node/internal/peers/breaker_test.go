@@ -78,7 +78,7 @@ func TestABreakersWindowsGrowAndLetOneProbeThrough(t *testing.T) {
 				t.Errorf("a window of %v after one of %v", window, last)
 			}
 			last = window
-			b.Probed(true)
+			b.Probed()
 		}
 		if !b.Succeeded() {
 			t.Fatal("a reply did not close it")
@@ -102,7 +102,7 @@ func TestBreakerIgnoresProbeFromBeforeClose(t *testing.T) {
 		}
 		b.Succeeded() // a write got a reply
 		for range 10 {
-			b.Probed(true)
+			b.Probed()
 		}
 		time.Sleep(time.Second)
 		b.Failed(time.Second)

@@ -8,7 +8,7 @@ type Breaker struct{ b breaker }
 func (b *Breaker) Admits() (ok, probe bool)       { return b.b.admits() }
 func (b *Breaker) Succeeded() bool                { return b.b.succeeded() }
 func (b *Breaker) Failed(took time.Duration) bool { return b.b.failed(took) }
-func (b *Breaker) Probed(grow bool)               { b.b.probed(grow) }
+func (b *Breaker) Probed()                        { b.b.probed() }
 
 // Latency is a latency with its methods exported.
 type Latency struct{ l latency }

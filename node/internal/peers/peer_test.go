@@ -33,13 +33,13 @@ func TestCallerCancellationIsNotPeerFailure(t *testing.T) {
 					<-ctx.Done()
 					return nil, ctx.Err()
 				}
-				p := c.View().Find("b")
+				p := c.View().FindAny("b")
 				send := func(ctx context.Context, r *transport.Request) (transport.Response, error) { return p.Send(ctx, *r) }
 				for _, ask := range []func(context.Context, *transport.Request) (transport.Response, error){p.Ask, send, p.Ask} {
 					ctx, cancel := end(t.Context(), cause)
 					_, err := ask(ctx, &transport.Request{Op: transport.Get, Group: "g", Key: "k", Peer: true, Once: true})
-					if cancel(); !errors.Is(err, want) || !errors.Is(err, transport.ErrNotSent) || p.Refusing() != 0 {
-						t.Errorf("cause %q: got %v, want %v; the peer has refused for %v", cause, err, want, p.Refusing())
+					if cancel(); !errors.Is(err, want) || !errors.Is(err, transport.ErrNotSent) || p.FailingFor() != 0 {
+						t.Errorf("cause %q: got %v, want %v; the peer has failed for %v", cause, err, want, p.FailingFor())
 					}
 				}
 			})

@@ -36,13 +36,13 @@ func newCluster(t *testing.T, names ...string) *cluster {
 	}}
 	c.Init(peers.Config{
 		Self: peers.Member{Name: "a", Weight: 1}, Context: t.Context(), Clock: new(hlc.Clock), Tasks: new(task.Scope),
-		Connect: func(m peers.Member, _ peers.Process, _ bool) *transport.Client {
+		Connect: func(m peers.Target) *transport.Client {
 			return transport.NewClient(transport.ClientConfig{
 				Addr: m.HTTPAddr, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) { return c.dial(ctx) },
 			})
 		},
 		Patience: patience,
-		OnChange: func(*peers.View) {}, OnUp: func() {},
+		OnChange: func(_, _ *peers.View) {},
 	})
 	t.Cleanup(c.Close)
 	for i, name := range names {

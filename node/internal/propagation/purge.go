@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
@@ -36,7 +37,7 @@ func (f *Fanout) BeginRemoveAll(ctx context.Context, prefix string) (*Invalidati
 			return nil, err
 		}
 	}
-	if _, err := f.awaitOpen(ctx); err != nil {
+	if err := f.awaitReady(ctx); err != nil {
 		return nil, err
 	}
 	r := &Invalidation{done: make(chan struct{})}
@@ -52,18 +53,22 @@ func (f *Fanout) BeginRemoveAll(ctx context.Context, prefix string) (*Invalidati
 	return r, nil
 }
 
-// awaitOpen returns an open view, or the latest one of the cluster whose client this member is.
-func (f *Fanout) awaitOpen(ctx context.Context) (*peers.View, error) {
-	isReady := func(v *peers.View) bool { return f.Authority.IsInCluster() && (v.IsOpen || !v.IsMember) }
+// isReady reports whether v is open, or is the view of a cluster whose client this member is.
+func (f *Fanout) isReady(v *peers.View) bool {
+	return f.Authority.IsInCluster() && (v.IsOpen || !v.IsMember)
+}
+
+// awaitReady waits until the view is ready for an invalidation.
+func (f *Fanout) awaitReady(ctx context.Context) error {
 	switch {
-	case f.Authority.AwaitView(ctx, isReady):
-		return f.view(), nil
+	case f.Authority.AwaitView(ctx, f.isReady):
+		return nil
 	case f.Context.Err() != nil:
-		return nil, &message.Refusal{Code: message.NotNow, Text: "the group is closed"}
+		return &message.Refusal{Code: message.NotNow, Text: "the group is closed"}
 	case f.Authority.LacksQuorum():
-		return nil, message.NoQuorum(f.Authority.Err())
+		return message.NoQuorum(f.Authority.Err())
 	}
-	return nil, &message.UnreachableError{Err: ctx.Err()}
+	return &message.UnreachableError{Err: ctx.Err()}
 }
 
 // Wait returns the outcome of the invalidation, or a *message.UnreachableError if ctx ends first.
@@ -100,10 +105,7 @@ func (f *Fanout) removeAll(ctx context.Context, prefix string) error {
 	isSure := f.hold(ctx, f.view(), prefix, r.Hold)
 	r.Version = f.Store.Clock.NowWrite()
 	for pause := firstPause; ; pause = min(2*pause, longestPause) {
-		v, err := f.awaitOpen(ctx)
-		if err != nil {
-			return err
-		}
+		v := f.view() // the first round waits for no open view, because it ends the holds
 		r.View = v.Tag
 		newest, err := f.sendToAll(ctx, v, r, isSure)
 		switch {
@@ -117,6 +119,9 @@ func (f *Fanout) removeAll(ctx context.Context, prefix string) error {
 		case !task.Sleep(ctx, pause):
 			return err
 		}
+		if err := f.awaitReady(ctx); err != nil {
+			return err
+		}
 	}
 }
 
@@ -125,7 +130,7 @@ func (f *Fanout) removeAll(ctx context.Context, prefix string) error {
 func (f *Fanout) sendToAll(ctx context.Context, v *peers.View, r message.Propagation, isSure map[uint64]bool) (uint64, error) {
 	versions, errs := make([]uint64, len(v.Others)+1), make([]error, len(v.Others)+1)
 	_, errs[len(v.Others)] = f.applyRemoveAll(ctx, &r)
-	if f.view().Tag != v.Tag {
+	if f.view().Tag != v.Tag || !f.isReady(v) {
 		errs[len(v.Others)] = &message.UnreachableError{Err: message.ErrOtherView}
 	}
 	task.Each(len(v.Others), func(i int) {
@@ -177,10 +182,15 @@ func (f *Fanout) ServeHold(m message.Hold) message.Ack {
 	return message.Ack{Version: f.Store.KeyState.Holds.Add(initiator, m.Prefix, m.ID)}
 }
 
+// holdPatience limits the wait for a member's hold, so that those of the others do not expire.
+const holdPatience = keystate.MaxHold * 2 / 5
+
 // hold asks all members to pause writes to the keys with prefix, and returns the identities of those
 // that did. This member's clock advances past the version in each reply.
 func (f *Fanout) hold(ctx context.Context, v *peers.View, prefix string, id uint64) map[uint64]bool {
 	f.Store.KeyState.Holds.Add("", prefix, id)
+	ctx, cancel := context.WithTimeout(ctx, holdPatience)
+	defer cancel()
 	holds := make([]bool, len(v.Others))
 	task.Each(len(v.Others), func(i int) {
 		defer f.Slow.Waited(v.Others[i].Name, slow.RemoveAll, f.Slow.Now())
