@@ -130,7 +130,6 @@ func (s simulation) cutOffLast(members int, cfg node.GroupConfig) away {
 	})
 	a := away{s, nodes, nodetest.Group(s.t, nodes, "scores", cfg), ownedBy(nodes[members-1], "scores", 200)}
 	mustSetAll(s.t, a.groups[0], a.keys, "v")
-	time.Sleep(5 * time.Second) // so that no log sends these writes
 	s.net.Cut(func(from, to netip.Addr) bool { return (from == ip(members-1)) != (to == ip(members-1)) })
 	time.Sleep(40 * time.Second)
 	return a
@@ -144,34 +143,20 @@ func (a away) heal() *node.Group {
 	return a.groups[len(a.groups)-1]
 }
 
-func countHeld(g *node.Group, keys []string) (n int) {
-	for _, key := range keys {
-		if _, held := hook.Of(g).Held(key); held {
-			n++
-		}
-	}
-	return n
-}
-
-// A member drops its values only if it has missed writes.
-func TestJournalOfClosedGroupMattersOnlyIfMissed(t *testing.T) {
-	for name, c := range map[string]struct{ writes, again bool }{
-		"no writes": {false, true}, "writes": {true, false}, "writes, and made again": {true, true},
-	} {
+// The journal of the writes that a member has missed ends with its group.
+func TestClosedGroupRevivesNoValueOfAnExcludedMember(t *testing.T) {
+	for name, again := range map[string]bool{"closed": false, "made again": true} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {
-				a := s.cutOffLast(2, node.GroupConfig{})
-				want := len(a.keys)
-				if c.writes {
-					want = 0
-					mustSet(t, a.groups[0], a.keys[0], "new")
+				a := s.cutOffLast(3, node.GroupConfig{})
+				mustSet(t, a.groups[0], a.keys[0], "new")
+				for _, g := range a.groups[:2] {
+					g.Close()
 				}
-				if a.groups[0].Close(); c.again {
-					nodetest.Group(t, a.nodes[:1], "scores", node.GroupConfig{})
+				if again {
+					nodetest.Group(t, a.nodes[:2], "scores", node.GroupConfig{})
 				}
-				if n := countHeld(a.heal(), a.keys); n != want {
-					t.Errorf("it holds %d values, want %d", n, want)
-				}
+				mustMiss(t, a.heal(), a.keys[0])
 			})
 		})
 	}
@@ -207,28 +192,6 @@ func TestJournalOverflowKeepsUnwrittenKeys(t *testing.T) {
 			})
 		})
 	}
-}
-
-func TestJournalFullOnJoinerReplacesOnlyItsKeys(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		cfg := node.GroupConfig{MaxBytes: 1 << 20}
-		first, joiner := s.node("first"), s.node("joiner")
-		g, busy := newGroup(t, first, "scores", cfg), newGroup(t, joiner, "scores", cfg)
-		keys := testKeys(200)
-		mustSetAll(t, g, keys, "v")
-		time.Sleep(time.Second)
-		if err := errors.Join(busy.Remove(t.Context(), keys[0]), busy.RemovePrefix(t.Context(), keys[199])); err != nil {
-			t.Fatal(err)
-		}
-		for i := range 2500 {
-			mustSet(t, busy, "other"+strconv.Itoa(i), "v")
-		}
-		join(t, joiner, first)
-		time.Sleep(10 * time.Second)
-		mustMiss(t, g, keys[0])
-		mustMiss(t, g, keys[199])
-		mustGetAll(t, g, keys[1:199], "v")
-	})
 }
 
 // allocatedBy returns how many bytes f allocates, with the work that it leaves to the background.

@@ -7,6 +7,7 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -147,15 +148,17 @@ func (c breakingConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// missWrites has a member miss some writes, for too short a time to leave the ring.
+// missWrites has a member miss the first requests of some writes, for too short a time to be excluded.
 func (c *replicated) missWrites(i int) {
 	other := (i + 1) % len(c.nodes)
 	l := c.breakers[c.nodes[i]]
 	l.broken.Store(true)
+	var writes sync.WaitGroup
+	defer writes.Wait()
 	defer l.broken.Store(false)
 	for _, key := range c.keys {
 		if c.nodes[other].Owners("sessions", key, 1)[0] == c.nodes[other].Self() {
-			go c.group(other).Set(c.t.Context(), key, node.Value{Data: []byte("new")})
+			writes.Go(func() { mustSet(c.t, c.group(other), key, "new") })
 		}
 	}
 	time.Sleep(time.Second)

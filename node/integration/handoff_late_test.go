@@ -84,7 +84,9 @@ func TestLateHandoffDoesNotUndoForgottenRemove(t *testing.T) {
 					return holdingConn{conn, &held}, nil
 				}
 				cfg := node.GroupConfig{MaxBytes: c.maxBytes, HotTTL: -1}
-				sender, joiner := newNode(t, senderConfig), s.node("joiner")
+				sender := newNode(t, senderConfig)
+				time.Sleep(time.Second)
+				joiner := s.node("joiner")
 				keys := testKeys(400)
 				mustSetAll(t, newGroup(t, sender, "scores", cfg), keys, "old")
 				join(t, joiner, sender)
@@ -110,10 +112,9 @@ func TestLateHandoffDoesNotUndoForgottenRemove(t *testing.T) {
 	}
 }
 
-// A static list has no confirmations, so an owner may not know the clock of a replica yet.
 func TestTheFirstSetReachesAReplicaWhoseClockIsUnknown(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
-		nodes, _ := s.fixedPeers(2)
+		nodes := s.start(2)
 		cfg := node.GroupConfig{Replicas: 2}
 		owner, replica := newGroup(t, nodes[0], "scores", cfg), newGroup(t, nodes[1], "scores", cfg)
 		mustSet(t, owner, ownedBy(nodes[0], "scores", 1)[0], "v")

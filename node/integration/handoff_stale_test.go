@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/internal/expiry"
+	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 	"github.com/p2pcache/p2pcache/transport"
 )
@@ -75,6 +77,7 @@ func wantServed(t *testing.T, g *node.Group, keys []string, want int) {
 
 // joinWith starts a member with the group, and waits until all agree on the ring.
 func (s simulation) joinWith(cfg node.GroupConfig, others ...*node.Node) (*node.Node, *node.Group) {
+	time.Sleep(time.Millisecond) // of two lone members, the older one keeps its entries
 	n := s.node("")
 	g := newGroup(s.t, n, "scores", cfg)
 	join(s.t, n, others[0])
@@ -94,11 +97,10 @@ func byLeave(t *testing.T, s simulation, first, second node.GroupConfig, fill fu
 	return g
 }
 
-func byHints(t *testing.T, s simulation, first, second node.GroupConfig, fill func(*node.Group)) *node.Group {
+func byReplication(t *testing.T, s simulation, first, second node.GroupConfig, fill func(*node.Group)) *node.Group {
 	first.Replicas, second.Replicas = 2, 2
 	nodes := s.start(2)
 	fill(nodetest.Group(t, nodes[:1], "scores", first)[0])
-	time.Sleep(time.Millisecond) // a refusal at the instant of the group's creation would count as later
 	g := nodetest.Group(t, nodes[1:], "scores", second)[0]
 	time.Sleep(3 * time.Second)
 	nodes[0].Close()
@@ -116,7 +118,7 @@ func byPeeks(t *testing.T, s simulation, first, second node.GroupConfig, fill fu
 
 func TestAnEntryTravelsWithItsStaleTimesAndMarks(t *testing.T) {
 	standIns, others := keysOfKind("plain", "marked", "set"), keysOfKind("strict", "previous", "removed")
-	for name, move := range map[string]move{"leave": byLeave, "hints": byHints, "peeks": byPeeks} {
+	for name, move := range map[string]move{"leave": byLeave, "replication": byReplication, "peeks": byPeeks} {
 		for _, age := range []time.Duration{0, 11 * time.Second} {
 			t.Run(fmt.Sprint(name, " after ", age), func(t *testing.T) {
 				simulate(t, func(t *testing.T, s simulation) {
@@ -229,22 +231,20 @@ func TestOnlyAWrittenValueWithoutALifeGetsStaleIfError(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		var o mortalOrigin
 		nodes := s.start(1)
-		g, addr, clock := nodetest.Group(t, nodes, "scores", o.config(1))[0], nodes[0].Self().HTTPAddr, clockOf(nodes[0])
-		s.send(addr, transport.Request{Op: transport.Set, Key: "loaded", TTL: time.Second, Version: clock.Now()})
-		s.send(addr, transport.Request{Op: transport.Set, Key: "written", TTL: time.Second, Version: clock.NowWrite()})
+		g, clock := nodetest.Group(t, nodes, "scores", o.config(1))[0], clockOf(nodes[0])
+		for key, version := range map[string]uint64{"loaded": clock.Now(), "written": clock.NowWrite()} {
+			handOff(g, key, message.Entry{Data: []byte("sent"), Version: version, Sent: expiry.Sent{TTL: time.Second}})
+		}
 		o.down.Store(true)
 		mustGet(t, g, "loaded", "sent")
 		time.Sleep(2 * time.Second)
 		if mustGet(t, g, "written", "sent"); second(g.Get(t.Context(), "loaded")) == nil {
 			t.Error("the loaded value stands in")
 		}
-		if code := s.send(addr, transport.Request{Key: "written", CachedOnly: true}); code != transport.NotCached {
-			t.Errorf("a peek that accepts no stale value: %v", code)
-		}
-		for _, life := range []string{"", "\xff", "\x01\x01"} {
-			r := transport.Request{Op: transport.Set, Key: "invalid", Version: clock.Now(), Stale: true, Life: life}
-			if code := s.send(addr, r); code != transport.BadRequest {
-				t.Errorf("a stale Set with the life %q: %v", life, code)
+		for _, life := range []string{"\xff", "\x01\x01"} {
+			e := message.Entry{Version: clock.Now(), Sent: expiry.Sent{Life: life}}
+			if code := handOff(g, "invalid", e).Encode().Code; code != transport.BadRequest {
+				t.Errorf("an entry with the life %q: %v", life, code)
 			}
 		}
 	})
@@ -276,8 +276,9 @@ func TestWaitingGetKeepsStaleValueIfKeyMoves(t *testing.T) {
 				for i := range keys {
 					gets.Go(func() {
 						began := time.Now()
-						if wantServed(t, groups[i%2], keys[i:i+1], 1); time.Since(began) > soft+soft/10 {
-							t.Errorf("the Get of %s took %v", keys[i], time.Since(began))
+						v, err := groups[i%2].Get(t.Context(), keys[i])
+						if v.String() != keys[i] || time.Since(began) > soft+soft/10 {
+							t.Errorf("member %d got %q, %v after %v", i%2, v, err, time.Since(began))
 						}
 					})
 				}

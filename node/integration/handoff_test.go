@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -16,10 +17,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
-// hintPause is how long after a member has missed a copy the copy is sent again at first.
-const hintPause = time.Second
-
-func TestHandoffRepairsReplicaOnceItAnswers(t *testing.T) {
+func TestHandoffFillsNewReplica(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		o := echo()
@@ -27,18 +25,18 @@ func TestHandoffRepairsReplicaOnceItAnswers(t *testing.T) {
 		first := nodetest.Group(t, nodes[:1], "scores", cfg)[0]
 		keys := ownedBy(nodes[0], "scores", 100)
 		mustEcho(t, first, keys)
-		pauseFor(3 * hintPause)
+		pauseFor(3 * time.Second)
 		mustRemove(t, first, keys[0])
-		second := nodetest.Group(t, nodes[1:], "scores", cfg)[0] // until now it refused all copies
+		second := nodetest.Group(t, nodes[1:], "scores", cfg)[0]
 		for _, key := range keys[1:] {
 			waitFor(t, "the replica has what it missed", func() bool { _, held := hook.Of(second).Held(key); return held })
 		}
-		pauseFor(3 * hintPause)
+		pauseFor(3 * time.Second)
 		if _, held := hook.Of(second).Held(keys[0]); held {
 			t.Error("it was given what was removed meanwhile")
 		}
 		asked := requests(first)
-		pauseFor(10 * hintPause)
+		pauseFor(10 * time.Second)
 		if n := requests(first); n != asked {
 			t.Errorf("%d requests to a replica that has missed nothing", n-asked)
 		}
@@ -70,7 +68,6 @@ func TestHandoffMovesKeysToJoiner(t *testing.T) {
 		before := o.calls.Load()
 		joined := s.restart("", nodes[0].Self().GossipAddr)
 		nodetest.WaitAgreed(t, append(nodes, joined)...)
-		// The group is made late: it has refused what came before.
 		g := newGroup(t, joined, "scores", cfg)
 		moved := ownedOf(joined, keys)
 		waitFor(t, "what moved has come", func() bool { return g.Stats().Owned.Entries == moved })
@@ -107,56 +104,7 @@ func TestHandoffFillsGroupCreatedLate(t *testing.T) {
 	}
 }
 
-// More entries are handed off than the sender can remember as refused.
-func TestHandoffExceedsRefusedKeyLimit(t *testing.T) {
-	testenv.Long(t)
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(1)
-		cfg := node.GroupConfig{HotTTL: 100 * time.Millisecond}
-		groups := nodetest.Group(t, nodes, "scores", cfg)
-		const remembered = 16 << 10
-		keys := testKeys(11 * remembered / 10)
-		mustSetAll(t, groups[0], keys, "value")
-		joined := s.start(1, func(_ int, cfg *node.Config) { cfg.Weight = 30 })[0] // it owns nearly all keys
-		refuses := newGroup(t, joined, "scores", node.GroupConfig{MaxValueBytes: 1})
-		mustJoin(t, joined, nodes[0].Self().GossipAddr)
-		waitFor(t, "more is refused than is remembered", func() bool { return hook.Of(nodes[0].Stats()).HandOver.Refused > remembered })
-		refuses.Close()
-		groups = append(groups, nodetest.Group(t, []*node.Node{joined}, "scores", cfg)...)
-		moved := ownedOf(joined, keys)
-		waitFor(t, "what moved has come", func() bool { return groups[1].Stats().Owned.Entries == moved })
-	})
-}
-
-func TestHandoffRefusedCountIsNeverNegative(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(1)
-		for _, name := range []string{"scores", "a group of its own"} {
-			g := nodetest.Group(t, nodes, name, node.GroupConfig{})[0]
-			for _, key := range testKeys(50) {
-				mustSet(t, g, key, strings.Repeat("v", 100_000)) // large enough to take a moment
-			}
-		}
-		joined := s.node("")
-		nodetest.Group(t, []*node.Node{joined}, "a group of its own", node.GroupConfig{MaxValueBytes: 1})
-		refuses := newGroup(t, joined, "scores", node.GroupConfig{MaxValueBytes: 1})
-		mustJoin(t, joined, nodes[0].Self().GossipAddr)
-		waitFor(t, "both groups are refused, and left alone for a while", func() bool {
-			s := hook.Of(nodes[0].Stats()).HandOver
-			return s.Refused > 30 && !s.Running
-		})
-		refuses.Close()
-		nodetest.Group(t, []*node.Node{joined}, "scores", node.GroupConfig{})
-		for range 6000 { // for a minute, in which the other group is offered again
-			if refused := hook.Of(nodes[0].Stats()).HandOver.Refused; refused < 0 {
-				t.Fatalf("%d entries were refused", refused)
-			}
-			time.Sleep(10 * time.Millisecond)
-		}
-	})
-}
-
-func TestHandoffOfRefusedGroupBlocksNoOther(t *testing.T) {
+func TestHandoffOfOneGroupIgnoresAnotherThatJoinerLacks(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(1)
 		keys := testKeys(100)
@@ -164,6 +112,7 @@ func TestHandoffOfRefusedGroupBlocksNoOther(t *testing.T) {
 			g := nodetest.Group(t, nodes, name, node.GroupConfig{})[0]
 			mustSetAll(t, g, keys, "v")
 		}
+		pauseFor(time.Second)
 		joined := s.node("")
 		g := newGroup(t, joined, "scores", node.GroupConfig{})
 		mustJoin(t, joined, nodes[0].Self().GossipAddr)
@@ -176,7 +125,7 @@ func TestHandoffOfRefusedGroupBlocksNoOther(t *testing.T) {
 	})
 }
 
-func TestFastRollingRestartCausesFewLoads(t *testing.T) {
+func TestFastRollingRestartCausesNoLoads(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		o, keys := echo(), testKeys(1000)
 		nodes, groups, cfg := s.loaded(5, o, keys)
@@ -190,8 +139,7 @@ func TestFastRollingRestartCausesFewLoads(t *testing.T) {
 			groups[i] = nodetest.Group(t, nodes[i:i+1], "scores", cfg)[0]
 		}
 		nodetest.WaitAgreed(t, nodes...)
-		// On a busy machine, some may come too late.
-		wantLoads(t, o, before, len(keys)/200, groups[2], keys)
+		wantLoads(t, o, before, 0, groups[2], keys)
 	})
 }
 
@@ -311,6 +259,7 @@ func TestHandoffDoesNotExtendTTL(t *testing.T) {
 			}
 		}
 		end := time.Now().Add(time.Hour)
+		pauseFor(time.Second)
 		joined := s.restart("joined", nodes[0].Self().GossipAddr)
 		owner := newGroup(t, joined, "scores", cfg)
 		waitFor(t, "what moved has come", func() bool {
@@ -326,45 +275,83 @@ func TestHandoffDoesNotExtendTTL(t *testing.T) {
 	})
 }
 
-// Here a node is still handing over large values for a change of the ring when keys are Set at it,
-// and the ring turns back.
-func TestHandoffMovesSetsAfterRingReverts(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes, _ := s.stoppablePeers(3)
-		large := nodetest.Group(t, nodes, "large", node.GroupConfig{Replicas: 2, HotTTL: -1})
-		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
-		var urls []string
-		for _, n := range nodes {
-			urls = append(urls, n.Self().HTTPAddr)
-		}
-		pauseFor(time.Minute) // so that no hand-over is running
-		for _, key := range ownedBy(nodes[0], "large", 24) {
-			if err := large[0].Set(t.Context(), key, node.Value{Data: make([]byte, 256<<10)}); err != nil {
-				t.Fatal(err)
-			}
-		}
-		setPeers := func(urls []string) {
-			for _, n := range nodes[:2] {
-				if err := n.SetPeers(urls...); err != nil {
-					t.Fatal(err)
+// The rate makes a transfer of large values last for a second. Meanwhile other views come.
+func TestTransferSurvivesTheNextView(t *testing.T) {
+	for name, next := range map[string]func(f *fleet, joiner *pod){
+		"another group":     func(f *fleet, joiner *pod) { newGroup(f.t, joiner.Node, "other", node.GroupConfig{}) },
+		"another joiner":    func(f *fleet, _ *pod) { f.add(1) },
+		"the joiner leaves": func(f *fleet, joiner *pod) { f.leave(joiner) },
+		"the sender leaves": func(f *fleet, _ *pod) { f.leave(f.pods()[1]) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T, s simulation) {
+				f := newFleet(s, 2, time.Millisecond, map[string]node.GroupConfig{"scores": {HotTTL: -1}})
+				g, sender := f.pods()[0].group("scores"), f.pods()[1]
+				keys, large := testKeys(120), strings.Repeat("v", 64<<10)
+				mustSetAll(t, g, keys, large)
+				joiner := f.add(1)[0]
+				waitFor(t, "the values are on their way", func() bool { return handoffOf(sender.Node).Progress().Running })
+				mustSetAll(t, g, keys[:10], "new")
+				if !handoffOf(sender.Node).Progress().Running {
+					t.Fatal("the transfer has ended: the test shows nothing")
 				}
+				next(f, joiner)
+				f.awaitComplete()
+				var groups []*node.Group
+				for _, p := range f.pods() {
+					wantOwnedHeld(t, p.Node, p.group("scores"), keys)
+					groups = append(groups, p.group("scores"))
+				}
+				mustGetAll(t, g, keys[:10], "new")
+				if n := held(groups); n != len(keys) {
+					t.Errorf("%d entries of %d keys", n, len(keys))
+				}
+			})
+		})
+	}
+}
+
+// With so few entries, each change takes only some round trips of 2 ms.
+func TestPlannedChangesUnderLoadDelayNoCall(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		o, keys := echo(), testKeys(100)
+		f := newFleet(s, 3, time.Millisecond, map[string]node.GroupConfig{"scores": {Load: o.load}, "counters": {Replicas: 2}})
+		mustEcho(t, f.pods()[0].group("scores"), keys)
+		var calls slowest
+		var increments atomic.Int64
+		stop := every(5*time.Millisecond, func() {
+			defer calls.noteSince(time.Now())
+			key := anyOf(keys)
+			f.call("scores", func(g *node.Group) { wantGet(t, g, key, key) })
+			f.call("counters", func(g *node.Group) {
+				if _, err := g.Update(t.Context(), "count", count(1)); err != nil {
+					t.Error(err)
+				}
+				increments.Add(1)
+			})
+		})
+		leave := func(pods ...*pod) {
+			if took := f.leave(pods...); took > 900*time.Millisecond {
+				t.Errorf("the leave of %d members took %v", len(pods), took)
 			}
 		}
-		keys := ownedBy(nodes[2], "scores", 20)
-		setPeers(urls[:2])
-		waitFor(t, "the large values are on their way", func() bool { return hook.Of(nodes[0].Stats()).HandOver.Running })
-		mustSetAll(t, groups[0], keys, "new")
-		if !hook.Of(nodes[0].Stats()).HandOver.Running {
-			t.Log("the large values have gone already: nothing is cut short")
+		for range 3 { // a deploy
+			f.add(1)
+			leave(f.pods()[0])
 		}
-		setPeers(urls)
-		for _, key := range keys {
-			waitFor(t, "the owner has it", func() bool { _, has := hook.Of(groups[2]).Held(key); return has })
+		f.add(3) // a surge
+		leave(f.pods()[:3]...)
+		leave(f.pods()[1:]...)
+		stop()
+		wantLoads(t, o, int64(len(keys)), 0, f.pods()[0].group("scores"), keys)
+		mustGet(t, f.pods()[0].group("counters"), "count", strconv.FormatInt(increments.Load(), 10))
+		if calls.took > 250*time.Millisecond {
+			t.Errorf("the slowest calls took %v", calls.took)
 		}
 	})
 }
 
-func TestMovedKeyLeavesNoStrayOrStaleCopy(t *testing.T) {
+func TestMovedKeyLeavesNoOldEntryOrCopy(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, keys := s.start(3), testKeys(300)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
@@ -394,7 +381,7 @@ func TestMovedKeyLeavesNoStrayOrStaleCopy(t *testing.T) {
 
 // The entries stay at their old owner. The removals must reach them there: the new owner takes its
 // memory of them along when it dies.
-func TestAStrayGetsTheWritesOfItsKey(t *testing.T) {
+func TestFormerHolderGetsTheWritesOfItsKeys(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		groups := nodetest.Group(t, nodes[:1], "scores", node.GroupConfig{})

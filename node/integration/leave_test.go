@@ -48,11 +48,12 @@ func TestConcurrentLeavesHandOffEverything(t *testing.T) {
 
 type dialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
 
-// refusing returns a dialer whose connections are refused or reset while isClosed is set.
+// refusing returns a dialer whose connections fail while isClosed is set. It does not refuse them
+// with ECONNREFUSED, which on a loopback address is evidence that the member is dead.
 func refusing(dial dialFunc, isClosed *atomic.Bool) dialFunc {
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
 		if isClosed.Load() {
-			return nil, syscall.ECONNREFUSED
+			return nil, syscall.EHOSTUNREACH
 		}
 		conn, err := dial(ctx, network, addr)
 		if err != nil {
@@ -133,8 +134,6 @@ func TestLeaveOutlastsAPortThatRefusesConnections(t *testing.T) {
 	}
 }
 
-// The others take over the keys of a member whose port fails. It must then fetch their journals
-// before it hands anything off, and their ports may fail in turn.
 func TestLeaveOutlastsAFailureOfAllPorts(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		var toLeaver, fromLeaver atomic.Bool
@@ -156,9 +155,8 @@ func TestLeaveOutlastsAFailureOfAllPorts(t *testing.T) {
 	})
 }
 
-// A newcomer takes over keys of the leaving member, which then needs its journal. The newcomer's
-// port refuses connections, but it has not crashed.
-func TestLeaveWaitsForJournalOfUnreachedMember(t *testing.T) {
+// A newcomer is to take over keys of the leaving member, which cannot connect to anybody at first.
+func TestLeaveWaitsForUnreachedNewcomer(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		var fromLeaver, toLeaver atomic.Bool
 		nodes := nodetest.Start(t, 2, s.over, func(i int, cfg *node.Config) {
@@ -195,9 +193,8 @@ func TestLeaveWaitsForJournalOfUnreachedMember(t *testing.T) {
 	})
 }
 
-// The entries for a newcomer wait at their previous owner, beside a value that this one has loaded
-// in the newcomer's place. A further change of the ring must cost only that value.
-func TestPendingHandoffsOutliveFailoverValues(t *testing.T) {
+// The entries for a newcomer wait at their previous owner, which cannot connect. The newcomer leaves.
+func TestPendingHandoffsOutliveTheirReceiver(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		var isClosed atomic.Bool
 		nodes := nodetest.Start(t, 2, s.over, func(i int, cfg *node.Config) {
@@ -240,8 +237,8 @@ func TestLeaveFailsIfPeersLackSessionGroup(t *testing.T) {
 
 func TestInterruptedLeaveLeavesNothingHalfDone(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
-		nodes, stopped := s.fixedPeers(2)
-		o := echo()
+		nodes, stoppers := s.startStoppable(2)
+		o, stopped := echo(), stoppers[1]
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load, HotTTL: -1})
 		keys := ownedBy(nodes[0], "scores", 200)
 		mustEcho(t, groups[0], keys)
@@ -312,15 +309,6 @@ func BenchmarkLeave(b *testing.B) {
 	}
 }
 
-// drain takes a node off the ring, as Leave does first.
-func drain(t *testing.T, n *node.Node) {
-	t.Helper()
-	if err := gossipOf(n).Drain(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	authorityOf(n).BeginLeave()
-}
-
 // A caller may go on until its node is closed. It must not take a key for absent meanwhile.
 func TestGetOnLeavingNodeFindsKeyOrFails(t *testing.T) {
 	nodes := nodetest.Start(t, 3)
@@ -351,20 +339,35 @@ func TestGetOnLeavingNodeFindsKeyOrFails(t *testing.T) {
 }
 
 func TestSetOnLeavingNodeIsNotLost(t *testing.T) {
-	for name, leave := range map[string]func(*node.Node){"as it hands over": func(*node.Node) {}, "once it has": seal} {
-		t.Run(name, func(t *testing.T) {
-			nodes := nodetest.Start(t, 2)
-			groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
-			keys := ownedBy(nodes[0], "scores", 10)
-			drain(t, nodes[0])
-			leave(nodes[0])
-			for i, key := range keys {
-				mustSet(t, groups[i%2], key, "set") // here and from afar
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(2)
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
+		keys := ownedBy(nodes[0], "scores", 10)
+		s.delayRequestsTo(nodes[0], time.Millisecond)
+		var leaving sync.WaitGroup
+		leaving.Go(func() { mustLeave(t, nodes[0]) })
+		var stored []string
+		for i, key := range keys {
+			err := groups[i%2].Set(t.Context(), key, node.Value{Data: []byte("set")}) // here and from afar
+			if err == nil {
+				stored = append(stored, key)
+			} else if !errors.Is(err, node.ErrClosed) {
+				t.Error(err)
 			}
-			for _, key := range keys {
-				if _, has := hook.Of(groups[1]).Held(key); !has {
-					t.Errorf("%q is kept by the one that leaves alone", key)
-				}
+		}
+		leaving.Wait()
+		mustGetAll(t, groups[1], stored, "set")
+	})
+}
+
+func TestAllMembersLeaveTogetherPromptly(t *testing.T) {
+	for _, size := range []int{2, 5} {
+		simulate(t, func(t *testing.T, s simulation) {
+			f := newFleet(s, size, time.Millisecond, map[string]node.GroupConfig{"scores": {Load: echo().load, Replicas: 2}, "sessions": {}})
+			mustEcho(t, f.pods()[0].group("scores"), testKeys(100))
+			mustSetAll(t, f.pods()[0].group("sessions"), testKeys(100), "v")
+			if took := f.leave(f.pods()...); took > 900*time.Millisecond {
+				t.Errorf("%d members took %v", size, took)
 			}
 		})
 	}
@@ -446,9 +449,8 @@ func TestRollingRestartUnderLoadSparesOrigin(t *testing.T) {
 		readers.Wait()
 		mustEcho(t, groups[0], keys)
 		n := o.calls.Load() - before
-		t.Logf("%d loads of %d resident keys over the roll", n, len(keys))
-		if n > int64(len(keys)/10) {
-			t.Errorf("%d loads of %d resident keys over the roll: half of them changed hands twice, and hardly one should be loaded", n, len(keys))
+		if n > 0 {
+			t.Errorf("%d loads of %d resident keys over the roll", n, len(keys))
 		}
 	})
 }

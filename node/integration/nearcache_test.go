@@ -436,8 +436,7 @@ func TestCopyIsNotServedOnceItsOwnerHasMadeAPurge(t *testing.T) {
 	})
 }
 
-// The remover does not know the member that has the copy.
-func TestCopyOnUnknownMemberIsRevokedByRemovePrefix(t *testing.T) {
+func TestCopyOnSlowMemberIsDroppedByRemovePrefix(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
@@ -445,8 +444,7 @@ func TestCopyOnUnknownMemberIsRevokedByRemovePrefix(t *testing.T) {
 		time.Sleep(aWhile)
 		mustSet(t, groups[0], key, "v")
 		mustBorrow(t, groups[1], key, "v")
-		s.delayRequestsTo(nodes[1], 50*time.Millisecond) // so that the remover's log comes too late
-		seeGone(nodes[2], nodes[1])
+		s.delayRequestsTo(nodes[1], 50*time.Millisecond)
 		if err := groups[2].RemovePrefix(t.Context(), key); err != nil {
 			t.Fatal(err)
 		}
@@ -521,28 +519,6 @@ func TestCopyingAHotKeyLeavesItsOwnerLittleToServe(t *testing.T) {
 	})
 }
 
-func TestGetManyKeepsCopiesOfTheHotKeysAlone(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(2, broadcasting)
-		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load, HotTTL: time.Minute})
-		const rounds, cold, hot = 20, 70, 3
-		keys := ownedBy(nodes[1], "scores", rounds*cold+hot)
-		mustEcho(t, groups[1], keys)
-		for some := range slices.Chunk(keys[hot:], cold) {
-			if found, err := groups[0].GetMany(t.Context(), slices.Concat(some, keys[:hot])); err != nil || len(found) != cold+hot {
-				t.Fatalf("found %d keys, %v", len(found), err)
-			}
-		}
-		asker, owner := groups[0].Stats(), groups[1].Stats()
-		if asker.Hot.Entries != hot || asker.Gets[node.SourceHot] == 0 {
-			t.Errorf("%d copies with %d hits, want %d copies", asker.Hot.Entries, asker.Gets[node.SourceHot], hot)
-		}
-		if fetched := asker.Gets[node.SourcePeer]; owner.Served != fetched {
-			t.Errorf("%d keys were served, but %d fetched", owner.Served, fetched)
-		}
-	})
-}
-
 // Owned keys are loaded one at a time. Concurrent stores each make room for a chunk, and share one.
 // In so small a cache, that leaves enough free memory to be worth filling with copies.
 func TestCopyIsRarelyKeptOfAScanInAFullCache(t *testing.T) {
@@ -587,25 +563,6 @@ func TestFetchLoadsAMissingKeyOnceForAllNodes(t *testing.T) {
 		all.Wait()
 		if n := o.calls.Load(); n != 1 {
 			t.Errorf("%d loads of a missing key", n)
-		}
-	})
-}
-
-func TestCopyWithoutALeaseIsMadeOnlyOfAHotKey(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(2, broadcasting)
-		o := echo()
-		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load})
-		mustEcho(t, groups[1], ownedBy(nodes[0], "scores", 2000))
-		if s := groups[1].Stats(); s.Hot.Entries != 0 {
-			t.Errorf("a scan left %d hot copies", s.Hot.Entries)
-		}
-		hot := ownedBy(nodes[0], "scores", 1)[0]
-		for range 1000 {
-			mustGet(t, groups[1], hot, hot)
-		}
-		if s := groups[1].Stats(); s.Hot.Entries != 1 || s.Gets[node.SourceHot] < 900 {
-			t.Errorf("of 1000 Gets of one key, %d found a copy; %d copies are held", s.Gets[node.SourceHot], s.Hot.Entries)
 		}
 	})
 }

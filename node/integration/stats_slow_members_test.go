@@ -11,7 +11,6 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/p2pcache/p2pcache/internal/hook"
-	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	waits "github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/node/nodetest"
@@ -36,18 +35,17 @@ func (m *stoppableMember) stopFor(d time.Duration) {
 	time.AfterFunc(d, m.resume)
 }
 
-func (s simulation) trio(group node.GroupConfig, edit ...func(int, *node.Config)) *trio {
+func (s simulation) trio(group node.GroupConfig) *trio {
 	all := []*stoppableMember{{}, {}, {}}
-	nodes := s.start(len(all), append(edit, func(i int, cfg *node.Config) {
+	nodes := s.start(len(all), func(i int, cfg *node.Config) {
 		all[i].stopper = stoppable(s.listen())
 		cfg.Listener, cfg.Logger = all[i].stopper, zerolog.New(&all[i].logs)
-	})...)
+	})
 	for i, g := range nodetest.Group(s.t, nodes, "scores", group) {
 		all[i].Node, all[i].g = nodes[i], g
 		s.t.Cleanup(all[i].resume)
 	}
 	c := &trio{simulation: s, owner: all[0], third: all[1], writer: all[2], key: ownedInOrder(nodes, "scores")}
-	endWarming()
 	mustSet(s.t, c.writer.g, c.key, "1")
 	return c
 }
@@ -101,35 +99,26 @@ func TestWriteNamesUnresponsiveOwnerLeavingRing(t *testing.T) {
 	simulate(t, func(_ *testing.T, s simulation) {
 		c := s.trio(node.GroupConfig{})
 		c.owner.stop()
-		time.AfterFunc(time.Second, func() { seeFailed(c.writer.Node, c.owner.Node) })
 		c.set()
 		c.wantBlame(c.writer, c.owner, waits.SilentOwner)
 	})
 }
 
 func TestAnOwnerNamesTheMemberThatItWaitsFor(t *testing.T) {
-	testenv.Long(t)
 	for _, test := range []struct {
 		why      waits.Reason
 		replicas int
-		edit     []func(int, *node.Config)
 		prepare  func(*testing.T, *trio)
 	}{
 		{why: waits.Replica, replicas: 2},
-		{why: waits.Told, edit: []func(int, *node.Config){broadcasting}},
 		{why: waits.Lease, prepare: func(t *testing.T, c *trio) { mustBorrow(t, c.third.g, c.key, "1") }},
 		{why: waits.Copy, prepare: func(t *testing.T, c *trio) {
 			mustBorrow(t, c.third.g, c.key, "1")
 			time.AfterFunc(400*time.Millisecond, c.third.resume)
 		}},
-		{why: waits.Unconfirmed, prepare: func(t *testing.T, c *trio) {
-			c.third.stop()
-			c.owner.g.Close()
-			nodetest.Group(t, []*node.Node{c.owner.Node}, "scores", node.GroupConfig{})
-		}},
 	} {
 		simulate(t, func(t *testing.T, s simulation) {
-			c := s.trio(node.GroupConfig{Replicas: test.replicas}, test.edit...)
+			c := s.trio(node.GroupConfig{Replicas: test.replicas})
 			if test.prepare != nil {
 				test.prepare(t, c)
 			}
@@ -141,15 +130,14 @@ func TestAnOwnerNamesTheMemberThatItWaitsFor(t *testing.T) {
 	}
 }
 
-func TestNextOwnerNamesUnconfirmedOwner(t *testing.T) {
+// The next owner waits for the lease of a member that has crashed.
+func TestNextOwnerNamesFormerOwner(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		c := s.trio(node.GroupConfig{})
-		c.owner.stopFor(time.Second)
-		seeRing(c.third.Node, c.third.Node, c.writer.Node)
-		seeRing(c.writer.Node, c.third.Node, c.writer.Node)
-		time.AfterFunc(time.Second/2, func() { seeRing(c.owner.Node, c.third.Node, c.writer.Node) })
+		c.owner.Node.Close()
+		waitFor(t, "the owner is excluded", func() bool { return len(peersOf(c.third.Node).View().Others) == 1 })
 		mustSet(t, c.third.g, c.key, "2")
-		c.wantBlame(c.third, c.owner, waits.Unconfirmed)
+		c.wantBlame(c.third, c.owner, waits.FormerOwner)
 	})
 }
 
@@ -168,16 +156,19 @@ func TestPurgeWaitsNameUnresponsiveMemberAndRemover(t *testing.T) {
 	}
 }
 
-func TestAnUpdateNamesAPreviousOwnerThatMayHoldTheKey(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		c := s.trio(node.GroupConfig{})
-		c.writer.g.Remove(t.Context(), c.key)
-		mustLeave(t, c.owner.Node)
-		time.Sleep(time.Second)
-		c.writer.stopFor(time.Second)
-		c.third.g.Update(t.Context(), c.key, node.Update{Op: node.Append})
-		c.wantBlame(c.third, c.writer, waits.OldValue)
-	})
+func TestWriteNamesFormerHolderThatMayHaveTheKey(t *testing.T) {
+	for why, op := range map[waits.Reason]node.UpdateOp{waits.OldValue: node.Append, waits.Told: node.Put} {
+		simulate(t, func(t *testing.T, s simulation) {
+			c := s.trio(node.GroupConfig{})
+			c.owner.g.Close()
+			c.set()
+			handoffOf(c.third.Node).Stop()
+			g := newGroup(t, c.owner.Node, "scores", node.GroupConfig{})
+			c.third.stopFor(time.Second)
+			mustUpdate(t, g, c.key, node.Update{Op: op})
+			c.wantBlame(c.owner, c.third, why)
+		})
+	}
 }
 
 func TestNobodyIsBlamedForTheOriginOrForReads(t *testing.T) {

@@ -103,22 +103,16 @@ func isOpen(c <-chan struct{}) bool {
 
 func TestUpdateReturnsResultDespiteDeadMember(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
-		nodes, _ := s.fixedPeers(3)
-		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
-		keys := make(map[string]string) // by owner
-		for i := 0; len(keys) < len(nodes); i++ {
-			key := strconv.Itoa(i)
-			keys[nodes[0].Owners("scores", key, 1)[0].Name] = key
-		}
+		nodes := s.start(3)
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Replicas: 3})
+		keys := slices.Concat(ownedBy(nodes[0], "scores", 1), ownedBy(nodes[1], "scores", 1))
 		nodes[2].Close()
-		for _, owner := range nodes[:2] {
-			u := node.Update{Op: node.Increment, Create: true, Initial: 5}
-			item, err := groups[0].Update(t.Context(), keys[owner.Self().Name], u)
-			var missed *node.UnreachableError
-			if !errors.As(err, &missed) || string(item.Data) != "5" || item.CAS == 0 {
-				t.Errorf("%s decided: got %q, CAS %d, %v; want 5 and an UnreachableError", owner.Self().Name, item.Data, item.CAS, err)
+		inParallel(keys, func(key string) {
+			item, err := groups[0].Update(t.Context(), key, count(5))
+			if err != nil || string(item.Data) != "5" || item.CAS == 0 {
+				t.Errorf("got %q, CAS %d, %v; want 5", item.Data, item.CAS, err)
 			}
-		}
+		})
 	})
 }
 
@@ -391,7 +385,6 @@ func TestUpdateUndoesNoSet(t *testing.T) {
 	})
 }
 
-// The owner tells the members that it can reach. The writer is none of them.
 func TestUpdateDropsWritersCopyWithoutRevocation(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
@@ -405,9 +398,11 @@ func TestUpdateDropsWritersCopyWithoutRevocation(t *testing.T) {
 		if _, ok := hook.Of(groups[2]).Held(key); !ok {
 			t.Fatal("it has no copy: the test shows nothing")
 		}
-		seeGone(nodes[0], nodes[2])
 		mustUpdate(t, groups[2], key, node.Update{Op: node.Put, Data: []byte("new")})
 		mustGet(t, groups[2], key, "new")
+		if n := groups[0].Stats().Revocations; n != 0 {
+			t.Errorf("%d revocations", n)
+		}
 	})
 }
 

@@ -35,7 +35,6 @@ func outdated(t *testing.T, nodes []*node.Node, replicas int, keys ...string) []
 	t.Helper()
 	var db rows
 	groups := nodetest.Group(t, nodes, "rows", node.GroupConfig{Load: db.load, Replicas: replicas})
-	pauseFor(time.Second) // the members have confirmed each other
 	mustGetAll(t, groups[0], keys, "old")
 	pauseFor(time.Second) // the replicas have the values
 	db.change()
@@ -153,49 +152,58 @@ func TestRemoveRetriesAllItsKeys(t *testing.T) {
 
 func TestRemoveRetryReachesReplicaOfDeadOwner(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(3)
+		nodes, stoppers := s.startStoppable(3)
 		key := ownedInOrder(nodes, "rows")
 		groups := outdated(t, nodes, 2, key)
-		s.delayRequestsTo(nodes[1], time.Hour)
-		if err := groups[2].Remove(t.Context(), key); err == nil {
+		stoppers[1].stop()
+		if err := groups[2].Remove(cancelledAfter(time.Second), key); err == nil {
 			t.Fatal("the replica was reached")
 		}
 		nodes[0].Close()
-		s.delayRequestsTo(nodes[1], 0)
+		stoppers[1].resume()
 		pauseFor(20 * time.Second)
 		mustGet(t, groups[1], key, "new")
-	})
-}
-
-func TestWriteIsNotDelayedByCompletedRemoval(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes, _ := s.fixedPeers(3)
-		key := ownedBy(nodes[1], "rows", 1)[0]
-		groups := outdated(t, nodes, 1, key)
-		nodes[2].Close()
-		for name, remove := range removals {
-			_ = remove(t.Context(), groups[0], key)
-			if pending := groups[0].Stats().PendingRemovals; pending > 0 {
-				t.Errorf("%s is pending for a member that nobody replaces", name)
-			}
-		}
 	})
 }
 
 func TestRemovePrefixRetriesMissedMember(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(3)
+		nodes, stoppers := s.startStoppable(3)
 		key := ownedBy(nodes[1], "rows", 1)[0]
 		groups := outdated(t, nodes, 1, key)
-		s.delayRequestsTo(nodes[1], time.Hour)
-		if err := groups[0].RemovePrefix(t.Context(), key); err == nil {
+		stoppers[1].stop()
+		if err := groups[0].RemovePrefix(cancelledAfter(time.Second), key); err == nil {
 			t.Fatal("the member was reached")
 		}
-		s.delayRequestsTo(nodes[1], 0)
-		pauseFor(20 * time.Second)
+		stoppers[1].resume()
+		pauseFor(time.Second)
 		mustGet(t, groups[1], key, "new")
 		mustGet(t, groups[2], key, "new")
+		wantRemovals(t, groups[0], 0, 0)
 	})
+}
+
+func TestRemoveOutlastsALongLackOfQuorum(t *testing.T) {
+	for _, kind := range []string{"Remove", "RemovePrefix"} {
+		simulate(t, func(t *testing.T, s simulation) {
+			f := newFleet(s, 3, time.Millisecond, nil)
+			nodes := nodesOfPods(f.pods())
+			key := ownedBy(nodes[1], "rows", 1)[0]
+			groups := outdated(t, nodes, 1, key)
+			f.silence(f.pods()[2])
+			pauseFor(10 * time.Second)
+			if err := removals[kind](t.Context(), groups[2], key); !errors.Is(err, node.ErrNoQuorum) {
+				t.Errorf("%s: got %v, want ErrNoQuorum", kind, err)
+			}
+			pauseFor(150 * time.Second)
+			wantRemovals(t, groups[2], 1, 0)
+			s.net.Cut(nil)
+			f.awaitComplete()
+			pauseFor(5 * time.Second)
+			wantRemovals(t, groups[2], 0, 0)
+			mustGet(t, groups[1], key, "new")
+		})
+	}
 }
 
 func TestRemoveWithoutAnOriginEndsTheRemovalWithItsContext(t *testing.T) {
@@ -226,7 +234,7 @@ func stuck(t *testing.T, s simulation, keys int) (*node.Node, *node.Group, []str
 
 func TestRemoveBoundsThePendingRemovals(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
-		_, g, keys, log := stuck(t, s, 1)
+		_, g, keys, _ := stuck(t, s, 1)
 		for range 1000 {
 			_ = g.Remove(endedContext(), keys[0])
 			synctest.Wait()
@@ -242,11 +250,8 @@ func TestRemoveBoundsThePendingRemovals(t *testing.T) {
 			t.Errorf("of 80 MB of keys, %d removals are pending and %d abandoned", s.PendingRemovals, s.AbandonedRemovals)
 		}
 		pauseFor(65 * time.Second)
-		if s := g.Stats(); s.PendingRemovals > 0 || s.AbandonedRemovals < 2 {
-			t.Errorf("after a minute, %d removals are pending and %d abandoned", s.PendingRemovals, s.AbandonedRemovals)
-		}
-		if lines := strings.Count(log.String(), "will not be retried"); lines == 0 || lines > 100 {
-			t.Errorf("%d lines were logged, want a few", lines)
+		if s := g.Stats(); s.PendingRemovals == 0 || s.AbandonedRemovals > 0 {
+			t.Errorf("after a minute without a quorum, %d removals are pending and %d abandoned", s.PendingRemovals, s.AbandonedRemovals)
 		}
 	})
 }

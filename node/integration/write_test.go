@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"flag"
-	"math"
 	"math/rand/v2"
 	"runtime"
 	"runtime/debug"
@@ -18,6 +17,8 @@ import (
 
 	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/internal/inspect"
+	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 	"github.com/p2pcache/p2pcache/transport"
 )
@@ -56,27 +57,18 @@ func TestSetRemoveAndPurgeReachEveryCopy(t *testing.T) {
 
 func TestRemoveNamesUnreachedMembers(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(3, broadcasting)
+		nodes, stoppers := s.startStoppable(3)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load})
-		dead, key := nodes[2].Self().Name, ownedBy(nodes[1], "scores", 1)[0]
-		mustSet(t, groups[0], key, "v") // the members agree on the ring
-		nodes[2].Close()
-		for what, err := range map[string]error{
-			"Remove": groups[0].Remove(t.Context(), key),
-			"Purge":  groups[0].Purge(t.Context()),
-		} {
-			var missed *node.UnreachableError
-			if !errors.As(err, &missed) || len(missed.Members) != 1 || missed.Members[0] != dead {
-				t.Fatalf("%s: got %v, want an UnreachableError that names %s", what, err, dead)
-			}
-			// The other members forward the write, and say it in their replies as well.
-			if said := strings.Count(err.Error(), "could not reach"); said != 1 {
-				t.Errorf("%s: %q says %d times whom it could not reach, want once", what, err, said)
-			}
+		silent, key := nodes[2].Self().Name, ownedBy(nodes[2], "scores", 1)[0]
+		stoppers[2].stop()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		err := groups[0].Remove(ctx, key)
+		if missed, ok := errors.AsType[*node.UnreachableError](err); !ok || len(missed.Members) != 1 || missed.Members[0] != silent {
+			t.Fatalf("got %v, want an UnreachableError that names %s", err, silent)
 		}
-		setPeers(t, nodes[:2])
-		if err := groups[0].Remove(t.Context(), "Tom"); err != nil {
-			t.Errorf("once the dead member is gone: %v", err)
+		if err := groups[0].Remove(t.Context(), key); err != nil {
+			t.Errorf("with time for the member's exclusion: %v", err)
 		}
 	})
 }
@@ -232,19 +224,9 @@ func TestSetsConvergeOnAllReplicas(t *testing.T) {
 // TestWriteRejectsLateOlderValues sends a member copies from before a write that the member knows
 // of, as another member would.
 func TestWriteRejectsLateOlderValues(t *testing.T) {
-	n := nodetest.Start(t, 1)[0]
-	g := newGroup(t, n, "scores", node.GroupConfig{})
-	member := transport.NewClient(transport.ClientConfig{Addr: n.Self().HTTPAddr})
-	defer member.Close()
+	g := single(t, node.GroupConfig{})
 	send := func(key string, version uint64) transport.Response {
-		t.Helper()
-		resp, err := member.Do(t.Context(), transport.Request{
-			Op: transport.Set, Group: "scores", Key: key, Value: []byte("late"), Version: version, Peer: true,
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
-		return resp
+		return handOff(g, key, message.Entry{Data: []byte("late"), Version: version}).Encode()
 	}
 	if resp := send("Sam", 1); resp.Code != transport.OK {
 		t.Errorf("a copy of a key that nothing is known of: %v", resp.Code)
@@ -269,9 +251,22 @@ func TestWriteRejectsLateOlderValues(t *testing.T) {
 	if resp := send("any", 1); resp.Code != transport.Superseded {
 		t.Errorf("a late copy after a purge: %v", resp.Code)
 	}
-	if resp := send("any", math.MaxUint64); resp.Code != transport.BadRequest {
-		t.Errorf("a version of a time to come: %v", resp.Code)
+}
+
+// handOff gives a member an entry in its current view, as another member would.
+func handOff(g *node.Group, key string, e message.Entry) *message.Ack {
+	inside := inspect.Of(g)
+	return new(inside.Propagation.ServeHandoff(context.Background(), &message.Handoff{View: inside.View().Tag, Key: key, Entry: e}))
+}
+
+func TestHandoffFromAnotherViewIsRefused(t *testing.T) {
+	g := single(t, node.GroupConfig{})
+	inside := inspect.Of(g)
+	late := message.Handoff{View: inside.View().Tag + 1, Key: "Tom", Entry: message.Entry{Data: []byte("late"), Version: 1}}
+	if ack := inside.Propagation.ServeHandoff(t.Context(), &late); !errors.Is(ack.Err, message.ErrOtherView) {
+		t.Errorf("got %v", ack.Err)
 	}
+	mustMiss(t, g, "Tom")
 }
 
 func TestGetRacingSetIsAnswered(t *testing.T) {
