@@ -300,7 +300,9 @@ func (f *fetch) describe(ctx context.Context, holder *peers.Peer, v *visit, x *e
 	}
 	if x.outdated {
 		x.minVersion = g.keyState.MinVersion(f.Hash, f.Key)
-		x.writeFailed = f.hasFailed(x.minVersion, holder)
+		// The owner applies a write before any other member, and the request was sent after that.
+		isLost := x.toOwner && x.version < v.minVersion && !x.hasLoader
+		x.writeFailed = isLost || f.hasFailed(x.minVersion, holder)
 		x.missed = x.version < v.minVersion && g.node.clock.Since(v.minVersion) > g.node.authority.Term()/4
 		x.late = f.isLate()
 		x.mayReload = f.mayAskForReload(v)
