@@ -27,7 +27,7 @@ type contacts struct {
 	gossip       membership.Snapshot
 	isStatic     bool
 
-	seen     map[uint64]bool // the processes that gossip has listed, and that may still matter
+	seen     map[uint64]uint64 // the boot IDs of the processes that gossip has listed, and that may still matter
 	watchers map[view.ID]watcher
 }
 
@@ -117,22 +117,24 @@ func (n *Node) applyContactsLocked(now view.Time) {
 }
 
 // compareGossipLocked finds the members that gossip has lost. One has exited if it said so, or if
-// another process has got its name.
+// a later process has got its name. Gossip may also bring back an earlier one, from a member that
+// was paused.
 func (n *Node) compareGossipLocked(now view.Time) {
 	c := &n.contacts
-	listed, named := make(map[uint64]bool), make(map[string]bool)
+	listed, named := make(map[uint64]uint64), make(map[string]uint64)
 	for _, m := range c.gossip.Members {
-		listed[m.Process], named[m.Name] = true, true
+		listed[m.Process], named[m.Name] = m.Boot, m.Boot
 	}
 	seen, failed := maps.Clone(listed), make(map[uint64]bool)
 	for _, m := range n.machine.Watched() {
 		process := m.ID.Process
-		if !c.seen[process] || listed[process] {
+		boot, wasSeen := c.seen[process]
+		if _, isListed := listed[process]; !wasSeen || isListed {
 			continue
 		}
-		seen[process], failed[process] = true, true
+		seen[process], failed[process] = boot, true
 		hasLeft := func(left membership.Member) bool { return left.Process == process && left.HasLeft }
-		if named[m.Name] || slices.ContainsFunc(c.gossip.Left, hasLeft) {
+		if named[m.Name] > boot || slices.ContainsFunc(c.gossip.Left, hasLeft) {
 			n.machine.Exited(now, m.ID)
 		}
 	}
