@@ -295,5 +295,5 @@ func (d *doubts) watch(b *batch) (end func()) {
 // member, which has stopped waiting, or because it hung and was made again on another member.
 func (g *group) mayHaveLostOwner(l *load) bool {
 	s := g.s
-	return l.mayHelp && (g.failed(l.began, l.ended) || s.troubled(l.began-s.settling, l.ended) || s.lostMember(l.began, l.ended))
+	return l.mayHelp && (g.failed(l.began, l.ended) || s.troubled(l.began-s.settling, l.ended))
 }

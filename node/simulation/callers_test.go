@@ -328,11 +328,7 @@ func (s *simulation) purge(random *rand.Rand, g *group) {
 	for _, k := range g.keys {
 		k.writing <- struct{}{}
 		defer func() { <-k.writing }()
-		st := k.next(!g.origin || random.IntN(4) == 0, false)
-		k.mu.Lock()
-		st.purged = !g.prefix
-		k.mu.Unlock()
-		states = append(states, st)
+		states = append(states, k.next(!g.origin || random.IntN(4) == 0, false))
 	}
 	s.tell(random, g.keys, states, func(ctx context.Context, at *node.Group) error {
 		if g.layer != nil {
@@ -363,11 +359,6 @@ func (s *simulation) tell(random *rand.Rand, keys []*key, states []*state, chang
 		if random.IntN(5) == 0 {
 			w.patience = time.Duration(10+random.IntN(490)) * time.Millisecond
 		}
-		at.wrote.CompareAndSwap(0, int64(w.began))
-		routes := make([]route, len(keys))
-		for i, k := range keys {
-			routes[i] = k.routeOf(at, w.began)
-		}
 		ctx, cancel := s.callContext(&w.patience, 10)
 		w.err = change(ctx, made)
 		w.ended = s.now()
@@ -376,7 +367,7 @@ func (s *simulation) tell(random *rand.Rand, keys []*key, states []*state, chang
 		s.noteWrite()
 		confirmed := w.err == nil && !at.hasLeft(g, made)
 		for i, k := range keys {
-			k.tell(states[i], at, w, routes[i], confirmed)
+			k.tell(states[i], at, w, confirmed)
 			k.note("write of state %d (absent: %v) through %s since %.4f: %v", states[i].number, states[i].absent, at.name,
 				w.began.Seconds(), w.err)
 		}

@@ -23,25 +23,7 @@ func (r *caseRun) beginSlow(i int) (end func()) {
 	t.link = func(p simnet.Path) simnet.Link {
 		return simnet.Link{Cut: p.To == m.process.ip && p.Port == httpPort}
 	}
-	slow := &slowOwner{member: m, trouble: t}
-	for j, p := range r.layout {
-		if j != i && p.status == runs && p.side == r.layout[i].side {
-			slow.gossipsWith = append(slow.gossipsWith, r.members[j])
-		}
-	}
-	endTrouble := r.begin(t)
-	r.probes.slow.Store(slow)
-	return func() {
-		r.probes.slow.CompareAndSwap(slow, nil)
-		endTrouble()
-	}
-}
-
-// slowOwner is a member that answers no requests for a while, and still gossips.
-type slowOwner struct {
-	*member
-	trouble     *trouble
-	gossipsWith []*member
+	return r.begin(t)
 }
 
 // beginDelay delays what one member sends to another.
@@ -51,7 +33,7 @@ func (r *caseRun) beginDelay(from, to int) (end func()) {
 	var isOver atomic.Bool
 	endTrouble := r.begin(&trouble{
 		what:    fmt.Sprintf("%v more from %s to %s (only HTTP: %v)", delay, letter(from), letter(to), onlyHTTP),
-		members: []netip.Addr{ipOf(from), ipOf(to)}, apart: true, mutual: true,
+		members: []netip.Addr{ipOf(from), ipOf(to)}, apart: true,
 		link: func(p simnet.Path) simnet.Link {
 			if isOver.Load() || p.From != ipOf(from) || p.To != ipOf(to) || (onlyHTTP && p.Port != httpPort) {
 				return simnet.Link{}
@@ -65,32 +47,11 @@ func (r *caseRun) beginDelay(from, to int) (end func()) {
 	}
 }
 
-// age has hours pass for some members, in no simulated time. Their clocks jump, so they take it for
-// a pause. For the others, it is like a pause in which their clocks stood still.
-func (r *caseRun) age(chosen func(place) bool) {
-	hours := oneOf(r.choices, 2*time.Hour, 2*time.Hour, 30*time.Hour)
-	var all, aged []netip.Addr
-	for i, p := range r.layout {
-		all = append(all, ipOf(i))
-		if p.status != hasEnded && chosen(p) {
-			aged = append(aged, ipOf(i))
-			r.members[i].process.skip(hours)
-		}
-	}
-	what := fmt.Sprintf("%v pass for %s", hours, list(aged))
-	r.begin(&trouble{what: what, members: all, apart: true, pause: &pause{frozen: true}, hours: true})()
-}
-
-// wait has more than an hour of simulated time pass, which is expensive.
-func (r *caseRun) wait() {
-	defer r.begin(&trouble{what: "an hour passes", hours: true})()
-	time.Sleep(time.Hour + 2*time.Minute)
-}
-
 // closeProbeGroups closes the groups on a member that only some members have.
 func (r *caseRun) closeProbeGroups(m *member) {
 	for _, g := range r.probes.groups {
 		if made, ok := m.Group(g.name); ok && g.partial {
+			r.noteLoss(m, g.name)
 			if err := made.Close(); err != nil {
 				r.broken("%s closes a group: %v", m.name, err)
 			}
@@ -123,7 +84,7 @@ func (r *caseRun) holdBack(i int) (end func()) {
 			return false
 		}
 		what := fmt.Sprintf("%d bytes from %s to %v are held back for %v", size, m.name, c.to, delay)
-		c.endTrouble = r.begin(&trouble{what: what, members: []netip.Addr{m.process.ip, c.to}, apart: true, mutual: true})
+		c.endTrouble = r.begin(&trouble{what: what, members: []netip.Addr{m.process.ip, c.to}, apart: true})
 		r.late.Go(func() {
 			time.Sleep(delay)
 			c.deliver()

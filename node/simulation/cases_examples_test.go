@@ -104,7 +104,7 @@ func TestAnInvalidSequenceIsNoCase(t *testing.T) {
 		"", "2", "2.", "x.join-a", "0.join-a", "2.jump-a", "2.crash-c", "2.heal", "2.heal-a", "2.partition-ab",
 		"2.crash-a.crash-a", "2.crash-a.crash-b", "2.crash-a.leave-b", "2.crash-a.pause-a", "2.crash-a.partition-a",
 		"2.pause-a.leave-a", "2.pause-a.pause-a", "2.partition-a.partition-a", "2.partition-a.heal.heal",
-		"2.skew-a", "2.skew-a.lack-b.join-a", "2.join-a.skew-a", "2.move-ab", "2.open-a", "2.lack-a.close-a", "2.age-a",
+		"2.skew-a", "2.skew-a.lack-b.join-a", "2.join-a.skew-a", "2.move-ab", "2.open-a", "2.lack-a.close-a",
 		"2.pause-a.slow-a", "2.partition-a.delay-ab", "2.deploy-a.crash-a", "4.deploy-a.deploy-e",
 	} {
 		if c, err := parseCase(name); err == nil {

@@ -36,9 +36,6 @@ import (
 //	late-a        a message of a to each other member is held back for one or two minutes
 //	close-a       a closes the groups with an origin
 //	open-a        a creates them
-//	age           the clocks of all members jump by hours
-//	age-a         the same only on the side of a
-//	wait          an hour passes
 //
 // The steps slow, delay and late last until the next step has been taken. Two settings may precede
 // the steps, in this order:
@@ -310,17 +307,14 @@ func (l layout) steps() (steps []step) {
 }
 
 // furtherSteps returns the valid steps that are not basic.
-func (l layout) furtherSteps() []step {
-	sides, steps := l.sides(), []step{{kind: "age"}, {kind: "wait"}}
+func (l layout) furtherSteps() (steps []step) {
+	sides := l.sides()
 	for _, first := range sides {
 		for _, s := range l.partitions(l[first].side) {
 			steps = append(steps, step{"reject", s.members})
 		}
 		if joins := len(l.parts(step{"deploy", letter(first)})) / 2; joins > 0 && len(l)+joins <= mostMembers {
 			steps = append(steps, step{"deploy", letter(first)}, step{"replace", letter(first)})
-		}
-		if len(sides) > 1 {
-			steps = append(steps, step{"age", letter(first)})
 		}
 		for _, other := range sides {
 			if other != first && len(l) < mostMembers {

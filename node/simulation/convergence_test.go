@@ -1,14 +1,11 @@
 package simulation_test
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"math/rand/v2"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -17,29 +14,22 @@ import (
 )
 
 // The convergence check uses many keys that are written at most once, so no later write hides a
-// missed one. It reads them when the cluster has settled, so no temporary exception applies.
+// missed one. Each read is judged, and in the end all members read all keys.
 
 // The values of a probe.
 const (
 	oldValue = "old"
 	newValue = "new"
 	noValue  = ""
-
-	// standInValue is oldValue, if a member has loaded it in place of a slow owner.
-	standInValue = "old, loaded in place of the owner"
 )
 
 // convergence is the keys of the convergence check, and what it knows about the cluster.
 type convergence struct {
-	s       *simulation
-	groups  []*probeGroup
-	probes  []*probe // of all groups, in random order
-	rings   ringLog
-	calls   sync.WaitGroup
-	unwatch func()
-
-	quiet time.Duration             // from the last meeting of the members to the check; 0: a second more than notice
-	slow  atomic.Pointer[slowOwner] // nil: no member is slow
+	s      *simulation
+	groups []*probeGroup
+	probes []*probe // of all groups, in random order
+	calls  sync.WaitGroup
+	filled time.Duration // when the old values were stored
 }
 
 // probeGroup is a group of the convergence check. Nothing in it expires or is evicted.
@@ -61,18 +51,14 @@ type probeLayer interface {
 // probe is a key that has oldValue before the faults, and is written at most once.
 type probe struct {
 	group *probeGroup
-	index int // in convergence.probes
 	key   string
 	next  string // its value after the write
 	isSet bool   // the write is a Set, and not a Remove
 
-	changed atomic.Bool               // the origin has next
-	standIn atomic.Pointer[slowOwner] // in whose place standInValue was loaded last
+	changed atomic.Bool // the origin has next
 
-	// The write sets these. Read them only after convergence.calls has been waited for.
-	by           *member // nil if there was no write
-	began, ended time.Duration
-	confirmed    bool
+	mu      sync.Mutex
+	written state // guarded by mu; by is nil before the write
 }
 
 // addConvergence gives all members that start from now on the groups of the convergence check.
@@ -111,9 +97,6 @@ func (c *convergence) addProbe(p *probe) {
 
 func (c *convergence) shuffle(random *rand.Rand) {
 	random.Shuffle(len(c.probes), func(i, j int) { c.probes[i], c.probes[j] = c.probes[j], c.probes[i] })
-	for i, p := range c.probes {
-		p.index = i
-	}
 }
 
 func (p *probe) drawWrite(random *rand.Rand) {
@@ -156,9 +139,6 @@ func (c *convergence) load(ctx context.Context, p *probe, at *member) (node.Valu
 	value := oldValue
 	if p.changed.Load() {
 		value = p.next
-	} else if slow := c.slow.Load(); slow != nil && slow.isOwnerFor(at, p) {
-		p.standIn.Store(slow)
-		value = standInValue
 	}
 	sleep(ctx, 2*time.Millisecond) // a write may overtake the load
 	if value == noValue {
@@ -167,25 +147,11 @@ func (c *convergence) load(ctx context.Context, p *probe, at *member) (node.Valu
 	return node.Value{Data: []byte(value)}, nil
 }
 
-// isOwnerFor reports whether a member gossips with the slow one, and takes it for a probe's owner.
-func (s *slowOwner) isOwnerFor(m *member, p *probe) bool {
-	owners := m.Owners(p.group.name, p.key, 1)
-	return slices.Contains(s.gossipsWith, m) && len(owners) > 0 && owners[0].Name == s.name
-}
-
-// wasWrittenBySlowOwner reports whether a probe was written through its owner while that was slow,
-// and another member loaded it in its place. That member knew of the owner, so it needs no news of
-// the write to know that it must not keep the value.
-func (p *probe) wasWrittenBySlowOwner() bool {
-	slow := p.standIn.Load()
-	return slow != nil && p.by == slow.member && slow.trouble.during(p.began, p.began)
-}
-
-// fill stores the old values, and begins to watch the rings. Call it while nothing is wrong.
+// fill stores the old values. Call it while nothing is wrong.
 func (c *convergence) fill() {
 	s, random := c.s, c.s.random(2101)
 	s.agree(30 * time.Second)
-	c.awaitReplicas()
+	c.filled = s.now()
 	members := s.healthy()
 	for _, p := range c.probes {
 		at := oneOf(random, p.group.among(members)...)
@@ -196,8 +162,6 @@ func (c *convergence) fill() {
 		})
 	}
 	c.calls.Wait()
-	c.awaitReplicas()
-	c.unwatch = c.watchRings()
 }
 
 func (c *convergence) fillProbe(p *probe, at *member) error {
@@ -219,20 +183,6 @@ func (g *probeGroup) among(members []*member) []*member {
 		_, has := m.Group(g.name)
 		return !has
 	})
-}
-
-// awaitReplicas waits until all entries are at all their holders.
-func (c *convergence) awaitReplicas() {
-	deadline := c.s.now() + c.s.inTerms(time.Minute)
-	for _, m := range c.s.healthy() {
-		for incomplete(m.Stats()) != "" {
-			if c.s.now() > deadline {
-				c.s.broken("nothing is wrong, and %s still %s", m.name, incomplete(m.Stats()))
-				return
-			}
-			time.Sleep(ringsEvery)
-		}
-	}
 }
 
 // call calls a function with the group on a member.
@@ -280,9 +230,9 @@ func (c *convergence) use(random *rand.Rand, written []*probe, within time.Durat
 
 		// A read shortly before the write is the likeliest to leave an old value behind.
 		readAt := writeAt - durationBelow(random, oneOf(random, 3*time.Millisecond, time.Second, 10*time.Second))
-		c.callAfter(readAt, p.group, random.IntN(1000), func(at *member) { _, _ = c.get(p, at) })
+		c.callAfter(readAt, p.group, random.IntN(1000), func(at *member) { _ = c.read(p, at) })
 		if other := oneOf(random, c.probes...); turn%2 == 0 {
-			c.callAfter(writeAt, other.group, random.IntN(1000), func(at *member) { _, _ = c.get(other, at) })
+			c.callAfter(writeAt, other.group, random.IntN(1000), func(at *member) { _ = c.read(other, at) })
 		}
 	}
 }
@@ -299,7 +249,7 @@ func (c *convergence) readAndWrite(random *rand.Rand, written []*probe, within t
 			read := make(chan struct{}, len(readers))
 			for _, at := range readers {
 				c.calls.Go(func() {
-					_, _ = c.get(p, at)
+					_ = c.read(p, at)
 					read <- struct{}{}
 				})
 			}
@@ -335,187 +285,92 @@ func (c *convergence) callAfter(delay time.Duration, g *probeGroup, turn int, f 
 
 // write changes a probe at the origin, and tells the cluster through a member.
 func (c *convergence) write(p *probe, at *member) {
-	c.noteRings()
 	p.changed.Store(true)
-	p.by, p.began = at, c.s.now()
+	p.mu.Lock()
+	p.written = state{by: at, told: c.s.now()}
+	p.mu.Unlock()
 	err := p.group.call(c.s, at, func(ctx context.Context, g *node.Group) error {
 		if p.isSet {
 			return g.Set(ctx, p.key, node.Value{Data: []byte(p.next)})
 		}
 		return g.Remove(ctx, p.key)
 	})
-	p.ended, p.confirmed = c.s.now(), err == nil && !at.ending.Load()
-	c.noteRings()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if err == nil && !at.ending.Load() {
+		p.written.acked = c.s.now()
+	}
 }
 
-// check lets the cluster settle, and reports the stale and lost values that nothing excuses. Call
-// it after the faults have ended.
-func (c *convergence) check() convergenceResult {
-	c.settle()
-	if c.s.t.Failed() {
-		return convergenceResult{}
-	}
-	result, findings := c.judgeAll()
-	c.s.t.Log(result)
-	convergenceTotals.add(result)
-	if len(findings) == 0 {
-		return result
-	}
-	const shown = 6
-	var text strings.Builder
-	for _, f := range findings[:min(shown, len(findings))] {
-		fmt.Fprintf(&text, "%v is %v: %s\n%s", f.probe, f.verdict, f.answers, c.evidence().describe(f.probe))
-	}
-	counts := make(map[string]int)
-	for _, f := range findings {
-		counts[fmt.Sprintf("%v in %s", f.verdict, f.probe.group.name)]++
-	}
-	var kinds []string
-	for _, kind := range slices.Sorted(maps.Keys(counts)) {
-		kinds = append(kinds, fmt.Sprint(counts[kind], " ", kind))
-	}
-	c.s.broken("after the cluster has settled, %d of %d keys are wrong (%s):\n%s",
-		len(findings), len(c.probes), strings.Join(kinds, ", "), text.String())
-	return result
+func (p *probe) lastWrite() state {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.written
 }
 
-// settle waits until the temporary exceptions of docs/trust.md have ended.
-func (c *convergence) settle() {
+// read gets a probe at a member, and judges the answer unless that is an error.
+func (c *convergence) read(p *probe, at *member) error {
+	s := c.s
+	get := call{at: at, began: s.now()}
+	value, err := c.get(p, at)
+	if get.ended = s.now(); err != nil {
+		return err
+	}
+	w := p.lastWrite()
+	if wrong := c.wrong(p, &w, get, value); wrong != nil && !at.ending.Load() {
+		if w.by != nil {
+			wrong = fmt.Errorf("%w; its write (a Set: %v) went through %s from %.4f to %.4f", wrong, p.isSet, w.by.name, w.told.Seconds(), w.acked.Seconds())
+		}
+		s.broken("Get(%v) at %s, from %.4f to %.4f, = %q: %v\n%s", p, at.name, get.began.Seconds(), get.ended.Seconds(), value, wrong,
+			s.holders(p.group.name, p.key))
+	}
+	return nil
+}
+
+// wrong says what promise a value of a probe breaks. A write that was not confirmed may have taken
+// effect or not.
+func (c *convergence) wrong(p *probe, w *state, get call, value string) error {
+	s, g := c.s, p.group
+	isConfirmed := w.acked > 0 && w.acked < get.began
+	mayBeOld, since := !isConfirmed, c.filled
+	if isConfirmed {
+		why := s.whyUnknown(w, get, g.origin)
+		s.tally.count(s.tally.stale, why, excuseCount{gets: 1, needed: oneIf(value == oldValue)})
+		mayBeOld = why != none
+	}
+	if !mayBeOld {
+		since = w.told
+	}
+	var gone excuse
+	if !g.origin && (w.by == nil || p.isSet) {
+		gone = s.whyGone(subject{g.name, p.key, g.replicas}, since, get)
+		s.tally.count(s.tally.lost, gone, excuseCount{gets: 1, needed: oneIf(value == noValue)})
+	}
+	switch {
+	case value == oldValue && !mayBeOld:
+		return errors.New("it is stale")
+	case value == oldValue, value == p.next && w.by != nil, value == noValue && gone != none:
+		return nil
+	case value == noValue:
+		return errors.New("it is lost")
+	}
+	return errors.New("nobody has written it")
+}
+
+// check lets the cluster settle, and has each member read each probe. Call it after the faults.
+func (c *convergence) check() {
 	c.calls.Wait()
 	c.s.agree(2 * time.Minute)
-	time.Sleep(cmp.Or(c.quiet, c.s.notice+time.Second))
-	c.s.agree(2 * time.Minute)
-	c.unwatch()
-}
-
-// wrongProbe is a probe with a wrong answer that nothing excuses.
-type wrongProbe struct {
-	probe   *probe
-	verdict verdict
-	answers string
-}
-
-// judgeAll reads each probe on each member.
-func (c *convergence) judgeAll() (result convergenceResult, findings []wrongProbe) {
-	members, past := c.s.healthy(), c.evidence()
-	for _, p := range c.probes {
-		result.keys++
-		if p.by != nil && !p.confirmed {
-			result.unconfirmed++
+	for _, m := range c.s.healthy() {
+		for _, p := range c.probes {
+			c.calls.Go(func() {
+				if err := c.read(p, m); err != nil {
+					c.s.broken("the cluster has settled, and at %.4f, Get(%v) at %s fails: %v", c.s.now().Seconds(), p, m.name, err)
+				}
+			})
 		}
-		mayBeStale, mayBeLost := past.excusesStale(p), past.excusesLoss(p)
-		if mayBeStale {
-			result.mayBeStale++
-		}
-		if mayBeLost {
-			result.mayBeLost++
-		}
-		worst, answers := c.readEverywhere(p, members)
-		if strings.Contains(answers, standInValue) && p.wasWrittenBySlowOwner() {
-			mayBeStale = false
-		}
-		switch {
-		case worst == probeCurrent:
-		case worst == probeStale && mayBeStale:
-			result.stale++
-		case worst == probeLost && mayBeLost, worst == probeHidden && past.excusesHiding(p, inDoubt(members)):
-			result.lost++
-		default:
-			findings = append(findings, wrongProbe{p, worst, answers})
-		}
-	}
-	return result, findings
-}
-
-// inDoubt returns the members that hide entries, which they drop unless a missing journal arrives
-// within 5 minutes.
-func inDoubt(members []*member) []*member {
-	return slices.DeleteFunc(slices.Clone(members), func(m *member) bool { return m.Stats().Incomplete != "may have missed writes" })
-}
-
-// excusesHiding reports whether Gets of a probe may fail while some members are in doubt. These may
-// hide the last entry of its value, or an old value that its removal has not reached.
-func (e evidence) excusesHiding(p *probe, doubting []*member) bool {
-	isRemoved := p.by != nil && !p.isSet
-	mayHaveOldValue := func(m *member) bool {
-		wasAway := e.awaySince(m, p.began-e.s.notice, p.ended) != ongoing
-		return (wasAway || e.excusesStale(p)) && e.mayHold(m, p, e.settled[0], ongoing)
-	}
-	if isRemoved && slices.ContainsFunc(doubting, mayHaveOldValue) {
-		return true
-	}
-	return len(doubting) > 0 && e.excusesLoss(p)
-}
-
-// verdict says how wrong an answer is. A higher one is worse.
-type verdict int
-
-const (
-	probeCurrent verdict = iota
-	probeLost
-	probeHidden
-	probeStale
-	probeUnreadable
-)
-
-func (v verdict) String() string {
-	return [...]string{"current", "lost", "hidden", "stale", "unreadable"}[v]
-}
-
-// readEverywhere returns the worst verdict of a probe's answers, and a list of these.
-func (c *convergence) readEverywhere(p *probe, members []*member) (worst verdict, answers string) {
-	var all []string
-	for _, m := range members {
-		value, err := c.get(p, m)
-		if err != nil {
-			value = err.Error()
-		}
-		worst = max(worst, p.judge(value))
-		all = append(all, fmt.Sprintf("%s returns %s", m.name, cmp.Or(value, "no value")))
-	}
-	return worst, strings.Join(all, ", ")
-}
-
-// judge judges a value of the probe. A write that was not confirmed may have taken effect or not.
-func (p *probe) judge(value string) verdict {
-	isOld := value == oldValue || value == standInValue
-	switch {
-	case isOld && p.confirmed:
-		return probeStale
-	case isOld, value == p.next && p.by != nil:
-		return probeCurrent
-	case value == noValue && !p.group.origin:
-		return probeLost
-	case strings.Contains(value, "cannot determine whether the key exists") && !p.group.origin:
-		return probeHidden
-	default:
-		return probeUnreadable
+		c.calls.Wait()
 	}
 }
 
 func (p *probe) String() string { return fmt.Sprintf("%s %q", p.group.name, p.key) }
-
-// convergenceResult counts the keys of convergence checks.
-type convergenceResult struct {
-	keys                  int
-	unconfirmed           int // their writes failed
-	stale, lost           int // they were wrong, and were excused
-	mayBeStale, mayBeLost int // they had an excuse, whether they needed it or not
-}
-
-func (r convergenceResult) String() string {
-	return fmt.Sprintf("convergence: %d keys, %d unconfirmed writes; excused %d stale and %d lost values, and would have excused %d and %d",
-		r.keys, r.unconfirmed, r.stale, r.lost, r.mayBeStale, r.mayBeLost)
-}
-
-// convergenceTotals is the sum of all checks of this process. Histories run one after the other.
-var convergenceTotals convergenceResult
-
-func (r *convergenceResult) add(other convergenceResult) {
-	r.keys += other.keys
-	r.unconfirmed += other.unconfirmed
-	r.stale += other.stale
-	r.lost += other.lost
-	r.mayBeStale += other.mayBeStale
-	r.mayBeLost += other.mayBeLost
-}

@@ -1,6 +1,8 @@
 package simulation_test
 
 import (
+	"cmp"
+	"context"
 	"flag"
 	"fmt"
 	"hash/fnv"
@@ -14,6 +16,9 @@ import (
 
 	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/membership/simnet"
+	"github.com/p2pcache/p2pcache/membership/view"
+	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
 )
 
 var (
@@ -27,9 +32,6 @@ const (
 	// stepTime is the time after each step of an enumerated case. In about half of it, members
 	// notice a failure and take over its keys.
 	stepTime = 10 * time.Second
-
-	// quietTime is the time from the last meeting of the members until no value may be stale.
-	quietTime = 10 * time.Second
 )
 
 // usualCases are those that run without flags. The first two run even in short tests.
@@ -43,16 +45,14 @@ var usualCases = []string{
 	"2.partition-a.restart-aa.join-a.leave-a.restart-aa.join-b.join-b",
 	"3.pause-c.deploy-a",
 	"2.pause-b.partition-a.deploy-a",
-	"3.skew-b.slow-b.pause-a.crash-c.leave-b", // stand-ins on a machine that is then suspended
+	"3.skew-b.slow-b.pause-a.crash-c.leave-b",
 }
 
 // TestEnumeration runs small cases, and ends each with the convergence check: see cases_test.go.
 func TestEnumeration(t *testing.T) {
 	if *listsCases {
 		for _, c := range listCases(*firstSeed) {
-			if !*forcesQuorum || (c.size > 2 && c.size >= c.quorum()) { // else it cannot store the probes
-				fmt.Println("case", c)
-			}
+			fmt.Println("case", c)
 		}
 		return
 	}
@@ -69,25 +69,6 @@ func TestEnumeration(t *testing.T) {
 		total.run(t, "case="+name, func(t *testing.T) time.Duration { return runPart(t, c.seed(), c.run) })
 	}
 	total.report()
-}
-
-func TestCasesThatHaveFailedWithAQuorum(t *testing.T) {
-	testenv.Long(t)
-	for _, name := range []string{
-		"3.partition-a.join-b.partition-bc", // a took the newcomer for gone, and dropped its entries
-		"3.pause-a.partition-ab.heal",       // an old circuit breaker failed the Get of a missing key
-	} {
-		c, err := parseCase(name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Run(name, func(t *testing.T) {
-			runPart(t, c.seed(), func(s *simulation) {
-				s.useQuorum(c.quorum())
-				c.run(s)
-			})
-		})
-	}
 }
 
 // seed decides all that the steps of a case leave open.
@@ -115,13 +96,8 @@ func (c smallCase) playAndCheck(s *simulation) string {
 
 // play takes the steps of a case, with writes after each, and ends the faults.
 func (c smallCase) play(s *simulation) *caseRun {
-	if *forcesQuorum {
-		s.useQuorum(c.quorum())
-	}
-	if *forcesQuorum && c.varies() {
-		s.drawUnclean()
-	}
 	r := startCase(s, c)
+	defer s.useTokens(s.random(2203))()
 	steps := slices.DeleteFunc(slices.Clone(c.steps), step.isSetting)
 	for i, step := range steps {
 		began, lasts := s.now(), r.timeOf(step)
@@ -170,7 +146,7 @@ func startCase(s *simulation, c smallCase) *caseRun {
 	} else {
 		r.probes = s.addProbes(probesOfCase/2, 2*probesOfCase)
 	}
-	r.probes.quiet = quietTime
+	s.shared = []*sharedGroup{{name: "locks", variants: variants{{Replicas: 2}}}}
 	for _, g := range r.probes.groups {
 		g.partial = g.origin && c.has("lack", "close")
 	}
@@ -186,11 +162,8 @@ func startCase(s *simulation, c smallCase) *caseRun {
 	for i := range c.size {
 		r.members = append(r.members, r.startMember(i))
 	}
-	// After that time, the first members do not count as just joined.
 	if r.varies {
-		time.Sleep(oneOf(r.choices, 0, 0, justJoined+time.Second, justJoined+time.Second, long))
-	} else {
-		time.Sleep(long)
+		time.Sleep(oneOf(r.choices, 0, notice))
 	}
 	r.probes.fill()
 	return r
@@ -254,7 +227,6 @@ func (r *caseRun) endFaults() {
 	}
 	r.refusing.Store(nil)
 	r.calm()
-	r.restoreQuorum()
 	r.late.Wait()
 	if slices.ContainsFunc(r.layout, func(p place) bool { return p.lacks }) {
 		time.Sleep(oneOf(r.choices, 0, notice))
@@ -322,10 +294,6 @@ func (r *caseRun) takePart(s step) {
 		r.closeProbeGroups(r.members[s.member(0)])
 	case s.kind == "open":
 		r.makeProbeGroups(r.members[s.member(0)], true)
-	case s.kind == "age":
-		r.age(func(p place) bool { return s.members == "" || p.side == r.layout[s.member(0)].side })
-	case s.kind == "wait":
-		r.wait()
 	}
 }
 
@@ -407,10 +375,48 @@ func (r *caseRun) connectSides() {
 	r.partitions = nil
 	for _, first := range r.layout.sides()[1:] {
 		side := hosts[r.layout[first].side]
-		t := &trouble{what: "cut off: " + list(side), members: side, apart: true, link: link, rejects: len(rejecting) > 0}
+		t := &trouble{what: "cut off: " + list(side), members: side, apart: true, link: link}
 		r.partitions = append(r.partitions, r.begin(t))
 	}
 	for _, end := range old {
 		end()
 	}
+}
+
+// checkSides checks that a member stores and serves values if most members of its view run on its
+// side. Call it when the members have had the time to notice the last step.
+func (r *caseRun) checkSides() {
+	for i, p := range r.layout {
+		m := r.members[i]
+		v := m.authority.View()
+		if p.status != runs || !v.IsMember {
+			continue
+		}
+		reached := 0
+		for j, other := range r.layout {
+			isListed := func(listed view.Member) bool { return peers.IDOf(listed.ID) == r.members[j].authority.ID() }
+			reached += oneIf(other.status == runs && other.side == p.side && slices.ContainsFunc(v.Agreed.Last().Members, isListed))
+		}
+		if 2*reached <= len(v.Agreed.Last().Members) {
+			continue
+		}
+		if err := r.storeAndRead(m); err != nil {
+			r.broken("at %.4f, %s has a majority in %s, and its calls return %v", r.now().Seconds(), m.name, m.describeView(), err)
+		}
+	}
+}
+
+// storeAndRead sets and gets some keys of a group without an origin through a member.
+func (r *caseRun) storeAndRead(m *member) error {
+	return r.probes.groups[0].call(r.simulation, m, func(ctx context.Context, g *node.Group) error {
+		for _, suffix := range "abcdef" {
+			key := m.name + "/" + string(suffix)
+			err := g.Set(ctx, key, node.Value{})
+			_, missed := g.Get(ctx, key)
+			if err := cmp.Or(err, missed); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
 }

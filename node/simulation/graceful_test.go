@@ -22,7 +22,7 @@ const (
 	keysOfDeploy  = 48 // in each group
 
 	// lastPeek is for how long after a change a new owner may still ask the previous ones.
-	lastPeek = 35 * time.Second
+	lastPeek = 5 * time.Second
 
 	// longestPeek is how long before its own load a new owner may have asked the previous one.
 	longestPeek = 250 * time.Millisecond
@@ -41,6 +41,7 @@ type deploy struct {
 func (s *simulation) runGraceful() {
 	d := s.newDeploy()
 	defer s.stopAll()
+	defer d.watchLeases()()
 	unloaded := d.cold.keys[keysOfGroup:]
 	for keys := range slices.Chunk(unloaded, len(unloaded)/gracefulSteps) {
 		d.whileUsed(keys, func() {
@@ -49,6 +50,24 @@ func (s *simulation) runGraceful() {
 		})
 	}
 	d.check()
+}
+
+// watchLeases checks each millisecond that no member that stays has lost its lease.
+func (d *deploy) watchLeases() (stop func()) {
+	ctx, stop := context.WithCancel(d.t.Context())
+	d.closing.Go(func() {
+		hadLease := make(map[*member]bool)
+		for ; ctx.Err() == nil; time.Sleep(time.Millisecond) {
+			for _, m := range d.running() {
+				hasLease := m.authority.Serves()
+				if hadLease[m] && !hasLease {
+					d.broken("at %.4f, a planned change has cost %s its lease: %s", d.now().Seconds(), m.name, m.describeView())
+				}
+				hadLease[m] = hasLease
+			}
+		}
+	})
+	return stop
 }
 
 // newDeploy starts some members, and fills their groups.
@@ -307,7 +326,6 @@ func TestAGracefulHistoryExcusesNeitherALossNorASecondLoad(t *testing.T) {
 	})
 }
 
-// The only member hides its entries until it has the journal of the joiner, which peeks meanwhile.
 func TestTheFirstJoinReloadsNoValue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &deploy{simulation: newSimulation(t, 1)}

@@ -43,8 +43,7 @@ type group struct {
 
 	uncounted bool // its Gets are not part of the shares of excuses
 
-	variants   variants     // cfg, and what members may have instead
-	overflowed atomic.Int64 // until when the logs were last filled, as a Duration; 0: never
+	variants variants // cfg, and what members may have instead
 
 	mu      sync.Mutex
 	random  *rand.Rand // guarded by mu

@@ -54,7 +54,7 @@ func (c cutLinks) drops(p simnet.Path) bool {
 // trouble returns what the model knows of the cut while it excuses anything. It then counts as a
 // partition around each end.
 func (c cutLinks) trouble() *trouble {
-	t := &trouble{apart: true, mutual: true}
+	t := &trouble{apart: true}
 	var names []string
 	for _, link := range c.links {
 		t.members = append(t.members, link[:]...)
@@ -70,14 +70,12 @@ func (s *simulation) runCutLinks() {
 	defer s.stopAll()
 	random := s.random(3100)
 	probes := s.addConvergence(probesOfCase)
-	s.drawQuorum()
-	members := s.quorum.fit(3 + random.IntN(3))
+	members := 3 + random.IntN(3)
 	for i := range members {
 		s.start(launch{name: fmt.Sprintf("n%d", i), ip: ipOf(i), clockError: s.clockError(random)})
 	}
 	s.agree(30 * time.Second)
 	probes.fill()
-	defer s.watchRings()()
 	lasts := cutSettles - settling + s.settling + 20*time.Second
 	probes.use(s.random(3101), probes.share(0, 1), lasts+20*time.Second)
 	ctx, stopUsers := context.WithCancel(s.t.Context())
@@ -105,7 +103,6 @@ func (s *simulation) runCutLinks() {
 	s.timeline.add(s, "the links are repaired")
 	s.net.Shape(s.link)
 	s.calm()
-	s.restoreQuorum()
 	time.Sleep(15 * time.Second)
 	stopUsers()
 	all.Wait()

@@ -19,6 +19,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/internal/authority"
+	"github.com/p2pcache/p2pcache/node/internal/inspect"
 )
 
 // member is one process of the cluster, from its start to its end.
@@ -28,28 +30,24 @@ type member struct {
 	process *process
 	groups  []atomic.Pointer[node.Group]             // nil while the member has closed the group
 	last    []atomic.Pointer[node.Group]             // the same, but callers keep a group that is closed
-	made    []atomic.Int64                           // when it made each group last, as a Duration
 	shared  [sharedGroups]atomic.Pointer[node.Group] // nil while the member does not have the group
 	from    time.Duration
 	until   atomic.Int64 // when it began to leave, or was killed, as a Duration; 0: it runs
 	wrong   string       // why others cannot reach it; empty: they can
 	used    atomic.Bool  // it has users: mostly from when it has joined
 	met     atomic.Int64 // when it had joined, as a Duration; 0: it has not
-	wrote   atomic.Int64 // when a write through it first began, as a Duration; 0: none has
 	pausing atomic.Bool  // it is paused
 	ending  atomic.Bool  // it leaves, or was killed
-	killed  atomic.Bool  // it has ended without leaving
 
 	originMood atomic.Int32 // what an origin that is refusing does with its loads
 
-	nameTaken bool // it was given the name of another member
-	inWave    bool // see launch
+	inWave bool // see launch
 
 	dir    string        // the name of its directory for snapshots
-	saved  atomic.Bool   // it has stopped in order, and its snapshot is not lost
 	closed chan struct{} // is closed when its node is, which unlocks the directory
 
-	observed  observedRing
+	authority *authority.Node
+	observed  observed
 	closeOnce sync.Once
 }
 
@@ -63,11 +61,6 @@ func (l memberLog) Write(line []byte) (int, error) {
 	l.s.timeline.add(l.s, "    %s logs %s", l.name, bytes.TrimSpace(line))
 	if bytes.Contains(line, []byte("ran out of time to save")) { // only that excuses a loss in an orderly stop
 		l.s.noteLossOfAll()
-	}
-	if bytes.Contains(line, []byte("timed out while writes were running")) {
-		l.s.mu.Lock()
-		defer l.s.mu.Unlock()
-		l.s.cutShort = append(l.s.cutShort, l.s.now())
 	}
 	return len(line), nil
 }
@@ -167,7 +160,7 @@ func (s *simulation) start(how launch) *member {
 	end := s.begin(&trouble{what: how.String(), members: []netip.Addr{ip}})
 	defer end()
 	m := &member{
-		name: name, process: newProcess(s.net, ip, how.clockError), from: s.now(), wrong: how.wrong, nameTaken: how.taken != "",
+		name: name, process: newProcess(s.net, ip, how.clockError), from: s.now(), wrong: how.wrong,
 		dir: dir, inWave: how.inWave, closed: make(chan struct{}),
 	}
 	m.process.refusing = &s.refusing
@@ -183,7 +176,9 @@ func (s *simulation) start(how launch) *member {
 	}
 	s.drawConfig(&cfg)
 	cfg.Weight = cmp.Or(how.weight, cfg.Weight)
-	s.requireQuorum(&cfg)
+	if how.alone == 0 {
+		cfg.Seeds = s.seedsOf(m)
+	}
 	if s.snapshots != "" {
 		cfg.SnapshotDir = filepath.Join(s.snapshots, dir)
 	}
@@ -192,7 +187,15 @@ func (s *simulation) start(how launch) *member {
 		s.broken("%s starts: %v", name, err)
 		return nil
 	}
-	m.groups, m.made = make([]atomic.Pointer[node.Group], len(s.groups)), make([]atomic.Int64, len(s.groups))
+	anchor, err := m.NewGroup("anchor", node.GroupConfig{MaxBytes: 1 << 20})
+	if err != nil {
+		s.broken("%s makes a group: %v", name, err)
+		return nil
+	}
+	m.authority = inspect.Of(anchor).Claim.Node
+	process := m.authority.View().Agreed.Last().Members[0].ID.Process
+	m.observed = observed{process: process, isLone: how.alone > 0, aloneUntil: ongoing, mergedAt: ongoing}
+	m.groups = make([]atomic.Pointer[node.Group], len(s.groups))
 	m.last = make([]atomic.Pointer[node.Group], len(s.groups))
 	for _, g := range s.groups {
 		if !s.makeGroup(m, g) {
@@ -230,7 +233,7 @@ func (s *simulation) start(how launch) *member {
 
 // useAlone has a member used for a while before it joins the others. It misses what they write.
 func (s *simulation) useAlone(m *member, d time.Duration) {
-	defer s.begin(&trouble{what: m.name + " is used before it joins", members: []netip.Addr{m.process.ip}, apart: true, total: true, alone: true})()
+	defer s.begin(&trouble{what: m.name + " is used before it joins", members: []netip.Addr{m.process.ip}})()
 	m.used.Store(true)
 	time.Sleep(d)
 }
@@ -244,18 +247,9 @@ func (s *simulation) makeGroup(m *member, g *group) bool {
 		}
 		return false
 	}
-	m.made[g.index].Store(int64(s.now()))
 	m.groups[g.index].Store(made)
 	m.last[g.index].Store(made)
 	return true
-}
-
-// knowsSince is since when a member has had a group without a break. It knows no earlier writes.
-func (m *member) knowsSince(g *group) time.Duration {
-	if m.groups[g.index].Load() == nil {
-		return ongoing
-	}
-	return time.Duration(m.made[g.index].Load())
 }
 
 // closeGroups has members close a group now and then, and make it again.
@@ -286,8 +280,7 @@ func (s *simulation) closeGroup(m *member, g *group, lasts time.Duration) {
 		return
 	}
 	defer s.begin(&trouble{what: m.name + " closes " + g.name, members: []netip.Addr{m.process.ip}})()
-	s.noteCrash(m)
-	s.without.Add(1)
+	s.noteLoss(m, g.name)
 	if g.layer != nil {
 		g.layer.close(made)
 	}
@@ -295,34 +288,43 @@ func (s *simulation) closeGroup(m *member, g *group, lasts time.Duration) {
 		s.broken("%s closes a group: %v", m.name, err)
 	}
 	time.Sleep(lasts)
-	s.noteCrash(m) // it holds nothing of what was written meanwhile, either
-	s.without.Add(-1)
 	s.makeGroup(m, g)
 }
 
-// join has a member join the others, and try again until it has.
-func (s *simulation) join(m *member) {
-	var seeds []string
+// seedsOf returns the seeds of a member as a DNS name would: all members, and itself. A member that
+// starts while no other one runs has none.
+func (s *simulation) seedsOf(m *member) (seeds []string) {
 	for _, other := range s.healthy() {
-		if other != m && (!other.inWave || other.met.Load() != 0) {
-			seeds = append(seeds, netip.AddrPortFrom(other.process.ip, gossipPort).String())
+		isListed := other.met.Load() != 0 || (!other.inWave && !other.observed.isLone)
+		if other != m && isListed && len(seeds) < mostMembers {
+			seeds = append(seeds, other.gossipAddr())
 		}
 	}
-	if len(seeds) == 0 {
+	if len(seeds) > 0 && m.wrong == "" {
+		seeds = append(seeds, m.gossipAddr())
+	}
+	return seeds
+}
+
+func (m *member) gossipAddr() string { return netip.AddrPortFrom(m.process.ip, gossipPort).String() }
+
+// join has a member join the others, and try again until it has.
+func (s *simulation) join(m *member) {
+	seeds := s.seedsOf(m)
+	if len(seeds) == 0 && m.observed.seeds.Load() == nil {
 		m.hasJoined(s.now())
-		s.countMembers()
-		s.noteBack(m, 0)
 		return
 	}
-	m.observed.noteSeeds(seeds)
+	if len(seeds) == 0 {
+		seeds = []string{m.gossipAddr()}
+	}
+	m.observed.seeds.Store(&seeds)
 	ctx, cancel := context.WithTimeout(s.t.Context(), 5*time.Second)
 	defer cancel()
 	var taken *node.NameTakenError
 	switch err := m.Join(ctx, seeds...); {
 	case err == nil, m.wrong != "" && errors.As(err, &taken): // it is used all the same
 		m.hasJoined(s.now())
-		s.countMembers()
-		s.noteBack(m, s.inTerms(meeting))
 	case !m.ending.Load():
 		s.timeline.add(s, "%s does not join yet: %v", m.name, err)
 		time.AfterFunc(time.Second, func() { s.join(m) })
@@ -331,33 +333,12 @@ func (s *simulation) join(m *member) {
 
 // startTwice has a member started a second time, on another machine, until somebody notices.
 func (s *simulation) startTwice(m *member, ip netip.Addr, lasts time.Duration) {
-	ctx, noticed := context.WithCancel(s.t.Context())
-	defer noticed()
-	s.closing.Go(func() { s.watchName(ctx, m, ip) }) // the Gets in start may take long
+	defer s.begin(&trouble{what: m.name + " runs twice", members: []netip.Addr{m.process.ip, ip}})()
 	second := s.start(launch{
 		name: m.name + "'", ip: ip, taken: m.name, alone: lasts, wrong: "with the name of " + m.name,
 	})
 	time.Sleep(lasts)
 	s.kill(second)
-}
-
-// watchName makes it a trouble, until shortly after ctx ends, once a third member has the process
-// at an address on its ring in place of the first one with its name. That happens if the first one
-// was taken for dead. The others then do not admit it, so it is cut off from them.
-func (s *simulation) watchName(ctx context.Context, first *member, second netip.Addr) {
-	addr := netip.AddrPortFrom(second, gossipPort).String()
-	isOnRing := func(known node.Member) bool { return known.GossipAddr == addr && !known.Draining }
-	prefersSecond := func(third *member) bool { return third != first && slices.ContainsFunc(third.Members(), isOnRing) }
-	for !slices.ContainsFunc(s.healthy(), prefersSecond) {
-		if sleep(ctx, ringsEvery); ctx.Err() != nil {
-			return
-		}
-	}
-	end := s.begin(&trouble{
-		what: first.name + " has lost its name", members: []netip.Addr{first.process.ip}, apart: true, usurper: second,
-	})
-	<-ctx.Done()
-	time.AfterFunc(s.notice, end)
 }
 
 func (m *member) hasJoined(now time.Duration) {
@@ -402,14 +383,11 @@ func (s *simulation) healthy() []*member {
 
 // end notes that a member leaves, or is killed.
 func (s *simulation) end(m *member) {
-	if s.convergence != nil {
-		s.convergence.noteRings() // it may have taken over keys since the last look
-	}
 	if m.ending.Swap(true) {
 		return
 	}
 	m.until.Store(int64(s.now()))
-	s.noteLastStop()
+	s.observe()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	running := len(s.runningLocked())
@@ -422,12 +400,10 @@ func (s *simulation) end(m *member) {
 
 // kill ends a member without a word.
 func (s *simulation) kill(m *member) {
-	m.killed.Store(true)
 	s.end(m)
-	s.noteCrash(m)
+	s.noteLoss(m, allGroups)
 	s.begin(&trouble{what: m.name + " is killed", members: []netip.Addr{m.process.ip}, ends: true})()
 	m.process.kill()
-	s.countMembers()
 	s.closing.Go(m.close)
 }
 
@@ -446,8 +422,8 @@ func (s *simulation) leave(m *member) {
 	if err != nil && s.graceful {
 		s.broken("%s has left, and nothing was wrong: %v", m.name, err)
 	}
-	if err != nil || s.any(began-s.settling, s.now(), func(t *trouble) bool { return !t.concerns(m.process.ip) || t.apart }) {
-		s.noteCrash(m) // it may not have handed over all that it held
+	if err != nil || s.any(began-s.settling, s.now(), (*trouble).delays) {
+		s.noteLoss(m, allGroups) // it may not have handed over all that it held
 	}
 	s.stop(m)
 }
@@ -461,7 +437,6 @@ func (s *simulation) stop(m *member) {
 		s.broken("%s was closed and still has %s", m.name, strings.Join(left, ", "))
 	}
 	m.process.kill()
-	s.countMembers()
 }
 
 func (m *member) close() {
@@ -469,10 +444,10 @@ func (m *member) close() {
 	m.closeOnce.Do(func() { close(m.closed) })
 }
 
-// noteCrash notes that what a member held may be gone.
-func (s *simulation) noteCrash(m *member) {
-	s.observeRings() // it may have taken over keys since the last observation
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.crashes = append(s.crashes, s.now())
+// endedAt is when a member began to leave, or was killed. It is ongoing if the member runs.
+func (m *member) endedAt() time.Duration {
+	if !m.ending.Load() {
+		return ongoing
+	}
+	return time.Duration(m.until.Load())
 }

@@ -2,360 +2,296 @@ package simulation_test
 
 import (
 	"cmp"
-	"net/netip"
+	"fmt"
 	"slices"
-	"sync"
+	"strings"
+	"sync/atomic"
 	"time"
 
-	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/membership/view"
+	"github.com/p2pcache/p2pcache/node/internal/inspect"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
 )
 
-// The model observes the cluster as an operator can, with Members, Self, Owners and Stats. An
-// observation only ends or narrows an excuse that a fault has caused. So a node cannot excuse
-// itself by what it reports.
+// The model observes the views of the members. An observation only ends or narrows an excuse that a
+// fault has caused, so a node cannot excuse itself by what it reports.
 
-// observedRing is what the model has seen of a member's ring.
-type observedRing struct {
-	mu       sync.Mutex
-	since    map[string]time.Duration // guarded by mu; since when each member has been on the ring
-	grew     time.Duration            // guarded by mu; when a member was last added
-	isolated time.Duration            // guarded by mu; when isIsolated last held; 0: never
-	known    []string                 // guarded by mu; the gossip addresses of its seeds and past rings
+// observed is what the model has seen of a member. simulation.mu guards what changes.
+type observed struct {
+	seeds     atomic.Pointer[[]string] // of its last Join
+	process   uint64
+	view      *peers.View // the last that was seen
+	hasServed bool        // it has been a member of the cluster
+
+	isLone     bool          // it starts without seeds, although others run
+	aloneUntil time.Duration // when it was first seen out of its own cluster
+	mergedAt   time.Duration // when it was first seen in an open view with others
 }
 
-// settledMoment is a moment at which `p2pcache members --wait` would have returned, and no member
-// had been cut off or paused for five terms.
-type settledMoment struct {
-	at      time.Duration
-	members int
+func (o *observed) wasAlone(at time.Duration) bool { return o.isLone && at <= o.aloneUntil }
+
+func (s *simulation) wasAlone(m *member, at time.Duration) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return m.observed.wasAlone(at)
 }
 
-// observe looks at all members. It is called once a second.
+// period lasts from one settled view to the next.
+type period struct {
+	from, until time.Duration
+	tag         uint64 // of its first view
+	members     []*member
+	rings       map[string]ring // of its first view, by group
+
+	losses   []loss
+	excluded []uint64 // the identities that are among the losses
+	split    excuse   // why there may be two clusters
+	splitAt  time.Duration
+}
+
+type ring struct {
+	view *peers.View
+	hash func(key string) uint64
+	of   *member
+}
+
+// holders returns the holders of a key at the start of the period, and the size of its ring.
+func (p *period) holders(k subject) (holders []*member, ringSize int) {
+	r, ok := p.rings[k.group]
+	if !ok {
+		return nil, 0
+	}
+	for _, peer := range r.view.First(r.hash(k.key), k.replicas) {
+		isPeer := func(m *member) bool {
+			return (peer.IsSelf() && m == r.of) || (!peer.IsSelf() && m.observed.process == peer.Process)
+		}
+		if i := slices.IndexFunc(p.members, isPeer); i >= 0 {
+			holders = append(holders, p.members[i])
+		}
+	}
+	return holders, r.view.Ring.Len()
+}
+
+// loss says that the entries of a member may be gone.
+type loss struct {
+	at     time.Duration
+	member *member // nil stands for all
+	group  string
+}
+
+const allGroups = ""
+
+// period returns the current period. s.mu is held.
+func (s *simulation) period() *period { return s.periods[len(s.periods)-1] }
+
+// noteLoss notes that a member's entries of a group may be gone.
+func (s *simulation) noteLoss(m *member, group string) {
+	s.observe()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	p := s.period()
+	if m != nil && group == allGroups {
+		if !m.observed.hasServed || slices.Contains(p.excluded, m.authority.ID()) {
+			return
+		}
+		p.excluded = append(p.excluded, m.authority.ID())
+	}
+	p.losses = append(p.losses, loss{s.now(), m, group})
+}
+
+func (s *simulation) noteLossOfAll() { s.noteLoss(nil, allGroups) }
+
+// observe looks at the views of all members.
 func (s *simulation) observe() {
-	s.observeRings()
-	s.observeHealing()
-	if s.isSettled() {
-		moment := settledMoment{at: s.now(), members: len(s.healthy())}
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.settled = append(s.settled, moment)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	p, running := s.period(), s.runningLocked()
+	for _, m := range running {
+		s.observeViewLocked(m)
+	}
+	for _, m := range running {
+		if p.split == none {
+			p.split, p.splitAt = s.whySplitLocked(m, running), s.now()
+		}
 	}
 }
 
-// observeRings notes the ring of each member, and which keys it owns.
-func (s *simulation) observeRings() {
-	for _, m := range s.running() {
-		s.observeRing(m)
-		for _, g := range s.groups {
-			for _, k := range g.keys {
-				k.ownedSince(m)
+func (s *simulation) observeViewLocked(m *member) {
+	o, v := &m.observed, m.authority.View()
+	old := cmp.Or(o.view, v)
+	if o.view == v {
+		return
+	}
+	o.view = v
+	if v.Tag != old.Tag || v.IsOpen != old.IsOpen || v.ID != old.ID {
+		s.timeline.add(s, "    %s has %s", m.name, m.describeView())
+	}
+	if o.isLone && o.mergedAt == ongoing {
+		s.observeLoneLocked(m, old, v)
+	}
+	o.hasServed = o.hasServed || (v.IsMember && (!o.isLone || len(v.Others) > 0))
+	switch {
+	case !old.IsMember:
+	case old.ID != v.ID && (!o.isLone || len(old.Others) > 0):
+		s.noteExclusionLocked(old.ID, o.process)
+	case old.ID == v.ID:
+		for _, other := range old.Others {
+			if !v.Has(other) {
+				s.noteExclusionLocked(other.ID, other.Process)
 			}
 		}
 	}
 }
 
-func (s *simulation) observeRing(m *member) {
-	now, members := s.now(), m.Members()
-	isolated := s.isIsolatedAmong(m, members)
-	r := &m.observed
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	since := make(map[string]time.Duration, len(members))
-	for _, other := range members {
-		if other.Name != m.name && !slices.Contains(r.known, other.GossipAddr) {
-			r.known = append(r.known, other.GossipAddr)
-		}
-		joined := s.joinedAs(other.Name, m)
-		if other.Draining || joined == ongoing {
-			continue
-		}
-		first, known := r.since[other.Name]
-		if !known || first < joined {
-			first, r.grew = now, now
-		}
-		since[other.Name] = first
+// observeLoneLocked notes when a member that has started alone meets the others.
+func (s *simulation) observeLoneLocked(m *member, old, v *peers.View) {
+	o, p := &m.observed, s.period()
+	if !v.IsProvisional() && len(v.Others) > 0 {
+		o.aloneUntil = min(o.aloneUntil, s.now())
 	}
-	r.since = since
-	if isolated {
-		r.isolated = now
+	if v.IsOpen && len(v.Others) > 0 {
+		o.mergedAt = s.now()
+	}
+	hasWon := v.IsMember && len(v.Others) > 0 && v.ID == o.process+1 && old.ID == v.ID // its first identity
+	if hasWon && p.split == none && v.Agreed.Last().Members[slices.IndexFunc(v.Agreed.Last().Members, m.is)].Joined == 1 {
+		p.split, p.splitAt = seedless, m.from
 	}
 }
 
-// joinedAs returns when the process with a name has joined, or ongoing if it has not yet. Until
-// then, that name on a member's ring may be an earlier process. It returns 0 for the member itself,
-// and if no process has the name.
-func (s *simulation) joinedAs(name string, onRingOf *member) time.Duration {
-	m := s.healthyNamed(name)
-	if m == nil || m == onRingOf {
-		return 0
-	}
-	return cmp.Or(time.Duration(m.met.Load()), ongoing)
-}
+func (m *member) is(listed view.Member) bool { return listed.ID.Process == m.observed.process }
 
-// hasHad reports whether a member has been on the ring since a time.
-func (r *observedRing) hasHad(m *member, from time.Duration) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	since, ok := r.since[m.name]
-	return ok && since <= from
-}
-
-// grewSince reports whether a member has joined the ring since a time, or has returned to it.
-func (r *observedRing) grewSince(from time.Duration) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.grew >= from
-}
-
-func (r *observedRing) wasIsolatedSince(from time.Duration) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.isolated > 0 && r.isolated >= from
-}
-
-// isIsolated reports whether a member that others cannot reach may serve alone now, and not through
-// the others.
-func (s *simulation) isIsolated(m *member) bool {
-	return m.wrong != "" && s.isIsolatedAmong(m, m.Members())
-}
-
-// isIsolatedAmong is isIsolated for a caller that has the member's list of members.
-func (s *simulation) isIsolatedAmong(m *member, members []node.Member) bool {
-	if m.wrong == "" {
-		return false
-	}
-	knowsOne := slices.ContainsFunc(members, func(other node.Member) bool {
-		healthy := s.healthyNamed(other.Name) // may be a successor at an address that m does not know
-		return !other.Draining && healthy != nil && healthy.Self().GossipAddr == other.GossipAddr
-	})
-	return m.nameTaken || !m.Self().Unreached || !knowsOne
-}
-
-// noteSeeds notes the gossip addresses through which a member joins.
-func (r *observedRing) noteSeeds(seeds []string) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.known = append(r.known, seeds...)
-}
-
-// cannotFindCluster reports whether nobody can reach a member, and no healthy member runs at an
-// address that it knows. No message can then pass between it and the cluster.
-func (s *simulation) cannotFindCluster(m *member) bool {
-	healthy := s.healthy()
-	m.observed.mu.Lock()
-	defer m.observed.mu.Unlock()
-	return m.wrong != "" && !slices.ContainsFunc(healthy, func(other *member) bool {
-		addr := netip.AddrPortFrom(other.process.ip, gossipPort)
-		return slices.Contains(m.observed.known, addr.String())
-	})
-}
-
-// healthyNamed returns the healthy member with a name, or nil.
-func (s *simulation) healthyNamed(name string) *member {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, m := range s.members {
-		if m.name == name && m.wrong == "" && !m.ending.Load() {
-			return m
-		}
-	}
-	return nil
-}
-
-// observeHealing notes which cuts have healed. A member that has seen its own absence hides its
-// entries and asks the others at once, so its cut has healed when it is on their rings. Any other
-// cut may go unnoticed, and lasts five terms longer.
-func (s *simulation) observeHealing() {
-	now := s.now()
-	over := slices.DeleteFunc(s.openCuts(now, now).all, func(t *trouble) bool { return !s.isOverAndSeen(t) })
-	if len(over) == 0 {
+// noteExclusionLocked notes that an identity is no longer a member. That needs a fault.
+func (s *simulation) noteExclusionLocked(id, process uint64) {
+	p, now := s.period(), s.now()
+	i := slices.IndexFunc(s.members, func(m *member) bool { return m.observed.process == process })
+	isNoted := func(p *period) bool { return slices.Contains(p.excluded, id) }
+	if i < 0 || s.members[i].ending.Load() || slices.ContainsFunc(s.periods, isNoted) {
 		return
 	}
-	for _, m := range s.running() {
-		s.observeRing(m)
-	}
-	for _, t := range over {
-		if s.isOnAllRings(t) {
-			s.mu.Lock()
-			t.healed = now
-			s.mu.Unlock()
-		}
+	p.excluded, p.losses = append(p.excluded, id), append(p.losses, loss{now, s.members[i], allGroups})
+	isCause := func(t *trouble) bool { return t.delays() && !t.harmless && t.during(p.from-s.notice, now) }
+	if p.split == none && !slices.ContainsFunc(s.troubles, isCause) {
+		s.broken("at %.4f, %s was excluded without a fault", now.Seconds(), s.members[i].name)
 	}
 }
 
-// isOverAndSeen reports whether a cut is over, and its members know if they were away. A member
-// sees that at once by its join, and otherwise by its clock or by the messages that were held up.
-// After a pause, its first requests may still fail, because its connections have timed out.
-func (s *simulation) isOverAndSeen(t *trouble) bool {
+func (m *member) describeView() string {
+	v := m.authority.View()
+	var names []string
+	for _, listed := range v.Agreed.Last().Members {
+		names = append(names, fmt.Sprint(listed.Name, "#", listed.ID.Run))
+	}
+	return fmt.Sprintf("view %d of cluster %03x %v, member %v, open %v, unsettled %d, lease %v",
+		v.Number, v.Cluster>>52, names, v.IsMember, v.IsOpen, len(v.Agreed)-1, m.authority.Serves())
+}
+
+// agreed reports whether all members that can be reached serve in one settled view, and no others.
+func (s *simulation) agreed() bool {
+	healthy := s.healthy()
+	return len(healthy) > 0 && holdsForAll(healthy, func(m *member) bool {
+		v := m.authority.View()
+		isSettled := v.IsOpen && len(v.Agreed) == 1 && m.authority.Serves()
+		return isSettled && v.Tag == healthy[0].authority.View().Tag && len(v.Others) == len(healthy)-1
+	})
+}
+
+// agree waits until agreed is true, and gossip shows the same members.
+func (s *simulation) agree(within time.Duration) {
+	within = s.inTerms(within)
+	deadline := time.Now().Add(within)
+	isSettled := func(m *member) bool { return m.Stats().Settled }
+	for !s.t.Failed() && (!s.agreed() || !holdsForAll(s.healthy(), isSettled)) {
+		if time.Now().After(deadline) {
+			var b strings.Builder
+			for _, m := range s.running() {
+				fmt.Fprintf(&b, "%s: %s: %v; knows %+v\n", m.name, m.describeView(), m.authority.Err(), m.Members())
+			}
+			s.broken("at %.4f, the members have not agreed after %v\n%s", s.now().Seconds(), within, &b)
+		}
+		time.Sleep(inspectEvery)
+	}
+	s.noteAgreement()
+	s.timeline.add(s, "all agree")
+}
+
+// noteAgreement notes whether all agree now, and begins a period if they have a new view.
+func (s *simulation) noteAgreement() {
+	s.observe()
+	isAgreed, healthy, now := s.agreed(), s.healthy(), s.now()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	var p pause
-	if t.pauses() {
-		p = *t.pause
-	}
+	last := len(s.disagree) - 1
+	wasAgreed := last < 0 || s.disagree[last].until != ongoing
 	switch {
-	case p.frozen && p.deaf:
-		return false
-	case t.pauses(), t.slow, t.mutual:
-		return t.until < s.now()-s.inTerms(meeting)
-	case t.alone:
-		return t.until < s.now()
-	default:
-		return false
+	case wasAgreed && !isAgreed:
+		s.disagree = append(s.disagree, span{now, ongoing})
+	case isAgreed && !wasAgreed:
+		s.disagree[last].until = now
 	}
-}
-
-// isOnAllRings reports whether the members of a trouble have joined, and they and all members
-// within their reach are on each other's rings. The rings must have just been observed.
-func (s *simulation) isOnAllRings(t *trouble) bool {
-	now, running := s.now(), s.running()
-	cuts := s.cuts(now, now)
-	return !slices.ContainsFunc(running, func(m *member) bool {
-		return t.concerns(m.process.ip) && (s.isAlone(m, now) || s.isIsolated(m) || s.isSplit(m, now, cuts))
-	})
-}
-
-// isSplit reports whether a member and one within its reach have not been on each other's rings
-// since a time.
-func (s *simulation) isSplit(m *member, from time.Duration, cuts cuts) bool {
-	return slices.ContainsFunc(s.healthy(), func(other *member) bool {
-		acquainted := m.observed.hasHad(other, from) && (m.wrong != "" || other.observed.hasHad(m, from))
-		return !acquainted && !cuts.separate(m, other)
-	})
-}
-
-func (s *simulation) isSettled() bool {
-	now := s.now()
-	changes := s.without.Load() > 0 || s.endedMember(now, now) || s.disagreed(now-s.inTerms(meeting), now)
-	if changes || s.wasApart(now-s.notice, now) {
-		return false
+	p := s.period()
+	if !isAgreed || p.tag == healthy[0].authority.View().Tag || (len(p.losses) > 0 && now < p.losses[len(p.losses)-1].at+inspectEvery) {
+		return
 	}
-	return !slices.ContainsFunc(s.running(), func(m *member) bool {
-		if m.wrong != "" {
-			return m.observed.wasIsolatedSince(now - s.notice)
+	next := &period{from: now, until: ongoing, tag: healthy[0].authority.View().Tag, members: healthy, rings: make(map[string]ring)}
+	for _, m := range healthy {
+		for _, name := range s.groupNames() {
+			if g, ok := m.Group(name); ok {
+				inside := inspect.Of(g)
+				next.rings[name] = ring{inside.View(), inside.Hash, m}
+			}
 		}
-		return s.isAlone(m, now) || !isComplete(m.Stats())
-	})
+	}
+	p.until, s.periods = now, append(s.periods, next)
 }
 
-func isComplete(stats node.Stats) bool {
-	return stats.Incomplete == ""
+func (s *simulation) groupNames() (names []string) {
+	for _, g := range s.groups {
+		names = append(names, g.name)
+	}
+	for _, g := range s.shared {
+		names = append(names, g.name)
+	}
+	for _, g := range cmp.Or(s.convergence, &convergence{}).groups {
+		names = append(names, g.name)
+	}
+	return names
 }
 
-// settledWithin returns the settled moments of a time, in their order.
-func (s *simulation) settledWithin(from, until time.Duration) []settledMoment {
+// disagreed reports whether agreed was false at some moment of a time, other than for a planned
+// change of a graceful history.
+func (s *simulation) disagreed(from, until time.Duration) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	moments := s.settled
-	for len(moments) > 0 && moments[len(moments)-1].at >= until {
-		moments = moments[:len(moments)-1]
-	}
-	first := len(moments)
-	for first > 0 && moments[first-1].at > from {
-		first--
-	}
-	return moments[first:]
+	return !s.graceful && slices.ContainsFunc(s.disagree, func(d span) bool { return d.from <= until && d.until >= from })
 }
 
-// lastSettledBefore returns the last settled moment before a time, or 0.
-func (s *simulation) lastSettledBefore(at time.Duration) time.Duration {
-	moments := s.settledWithin(0, at)
-	if len(moments) == 0 {
-		return 0
+// operate does what an operator must if members have died unseen: it forgets them, and updates the
+// seeds. It waits until no member is cut off, so that it is never wrong.
+func (s *simulation) operate() {
+	now := s.now()
+	s.mu.Lock()
+	from := s.period().from
+	s.mu.Unlock()
+	isRecent := s.any(now-s.inTerms(10*time.Second), now, func(t *trouble) bool { return t.apart || t.ends })
+	if isRecent || !s.any(from, now, func(t *trouble) bool { return t.ends }) {
+		return
 	}
-	return moments[len(moments)-1].at
-}
-
-// unsettledSince returns the earliest time whose faults may still be felt at a moment.
-func (s *simulation) unsettledSince(at time.Duration) time.Duration {
-	moments := s.settledWithin(at-s.settling, at)
-	if len(moments) == 0 {
-		return at - s.settling
+	for _, m := range s.healthy() {
+		if m.authority.Serves() || m.met.Load() == 0 {
+			continue
+		}
+		for _, missing := range m.authority.Status().WaitingFor {
+			isDead := func(other *member) bool { return other.is(missing) && other.process.isDead() }
+			if slices.ContainsFunc(s.everyone(), isDead) && m.ForgetLost(missing.Name) {
+				s.timeline.add(s, "an operator tells %s to forget %s", m.name, missing.Name)
+				if !s.any(from-s.notice, now, (*trouble).delays) {
+					s.broken("at %.4f, %s waits for %s, whose death nothing has hidden", now.Seconds(), m.name, missing.Name)
+				}
+			}
+		}
+		if seeds := m.observed.seeds.Load(); seeds != nil && !slices.Equal(*seeds, s.seedsOf(m)) {
+			s.timeline.add(s, "an operator updates the seeds of %s", m.name)
+			s.closing.Go(func() { s.join(m) })
+		}
 	}
-	return moments[len(moments)-1].at
-}
-
-// ownerFor returns the key's owner by the ring of a member. It returns nil if that is no healthy
-// member, or if a layer has keys and groups of its own.
-func (k *key) ownerFor(m *member) *member {
-	owners := m.Owners(k.group.name, k.name, 1)
-	if len(owners) == 0 || m.ending.Load() || k.group.layer != nil {
-		return nil
-	}
-	return k.group.s.healthyNamed(owners[0].Name)
-}
-
-// observedOwners has the members that own a key by their own rings, and since when.
-type observedOwners struct {
-	mu    sync.Mutex
-	since map[*member]time.Duration // guarded by mu
-}
-
-// ownedSince looks whether a member owns the key by its own ring. It returns since when that has
-// been so without a break, or ongoing.
-func (k *key) ownedSince(m *member) time.Duration {
-	owns := k.ownerFor(m) == m && !m.Self().Draining
-	o := &k.owners
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if !owns {
-		delete(o.since, m)
-		return ongoing
-	}
-	if o.since == nil {
-		o.since = make(map[*member]time.Duration)
-	}
-	if _, known := o.since[m]; !known {
-		o.since[m] = k.group.s.now()
-	}
-	return max(o.since[m], m.knowsSince(k.group))
-}
-
-// route is the way of a call to its key's owner.
-type route struct {
-	owner    *member // by the caller's ring; nil if it is unknown, out of reach, or has changed
-	isolated bool    // others cannot reach the caller, and it may have served alone
-	split    bool    // the caller and a member on its side were not on each other's rings
-}
-
-// routeOf observes the route of a member's call that has begun at a time.
-func (k *key) routeOf(m *member, began time.Duration) route {
-	s := k.group.s
-	s.observeHealing()
-	s.observeRing(m)
-	cuts := s.openCuts(began, s.now())
-	r := route{owner: k.ownerFor(m)}
-	if r.owner != nil && (cuts.separate(m, r.owner) || !m.observed.hasHad(r.owner, began)) {
-		r.owner = nil
-	}
-	if r.owner != nil && s.mayKnowPredecessor(m, r.owner, began) {
-		r.owner = nil
-	}
-	r.isolated = m.wrong != "" && (r.owner == nil || m.observed.wasIsolatedSince(began-s.notice))
-	r.split = s.isSplit(m, began, cuts)
-	return r
-}
-
-// mayKnowPredecessor reports whether a member may still take another one for the process that had
-// its name and address before, and so cannot reach it. Members does not tell the two apart. Gossip
-// does, but a member that others cannot reach gets it only when it asks.
-func (s *simulation) mayKnowPredecessor(m, other *member, at time.Duration) bool {
-	if m.wrong == "" || other.from < max(m.from, at-s.settling) {
-		return false
-	}
-	return slices.ContainsFunc(s.everyone(), func(earlier *member) bool {
-		return earlier != other && earlier.name == other.name && earlier.process.ip == other.process.ip
-	})
-}
-
-// unknownRoute is the route of a member's call that the model could not observe.
-func unknownRoute(m *member) route { return route{isolated: m.wrong != "", split: true} }
-
-// then combines the routes at the start and at the end of a call.
-func (r route) then(end route) route {
-	both := route{isolated: r.isolated || end.isolated, split: r.split || end.split}
-	if r.owner == end.owner {
-		both.owner = r.owner
-	}
-	return both
 }

@@ -5,21 +5,26 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
-// Crashes, pauses and partitions may lose writes, so the calls need not be linearizable then. But
-// no write takes effect twice, and none that was refused takes effect. To see that, each write adds
-// a token of its own to a value.
+// In any fault, no write takes effect twice, and none that was refused takes effect. Unless all
+// replicas are lost, no acknowledged one is lost either. To see that, each write adds a token of its
+// own to a value. So an Add is like a lock, and an Append like an increment.
+
+var tokenKeys = []string{"tokens/0", "tokens/1", "tokens/2"}
 
 // tokens are the writes of one key.
 type tokens struct {
 	mu    sync.Mutex
 	calls map[string]*operation // guarded by mu; by their tokens
+	acked map[string]*state     // guarded by mu; those that succeeded, and were not lost
 }
 
 // appendInTrouble has callers add tokens to keys while random things go wrong.
@@ -27,33 +32,60 @@ func (s *simulation) appendInTrouble(random *rand.Rand) {
 	s.plan = plan{members: 4, least: 2 * time.Second, most: 6 * time.Second}
 	ctx, cancel := context.WithTimeout(s.t.Context(), 30*time.Second)
 	defer cancel()
+	stop := s.useTokens(random)
+	var remakes sync.WaitGroup
+	if own := fork(random); own.IntN(2) == 0 {
+		remakes.Go(func() { s.remakeShared(ctx, own) })
+	}
+	s.disturb(ctx, random)
+	s.calm()
+	remakes.Wait()
+	stop()
+	s.agree(2 * time.Minute)
+}
+
+// useTokens has callers add tokens to keys of the shared groups, until stop is called.
+func (s *simulation) useTokens(random *rand.Rand) (stop func()) {
+	ctx, cancel := context.WithCancel(s.t.Context())
 	var all sync.WaitGroup
-	var judges []func()
 	for _, g := range s.shared {
-		for _, key := range []string{"tokens/0", "tokens/1"} {
-			k := &tokens{calls: make(map[string]*operation)}
-			for range 2 {
-				c := caller{s: s, g: g, random: fork(random)}
-				all.Go(func() { c.addTokens(ctx, key, k) })
-			}
-			judges = append(judges, func() {
+		for _, key := range tokenKeys {
+			k := &tokens{calls: make(map[string]*operation), acked: make(map[string]*state)}
+			callers := []caller{{s: s, g: g, random: fork(random)}, {s: s, g: g, random: fork(random)}}
+			all.Go(func() {
+				task.Each(len(callers), func(i int) { callers[i].addTokens(ctx, key, k) })
 				if err := checkOnce(k.calls); err != nil {
-					s.broken("%s %q, seed %d: %v", g.name, key, s.seed, err)
+					s.broken("%s %q: %v", g.name, key, err)
 				}
 			})
 		}
 	}
-	own := fork(random)
-	all.Go(func() { s.remakeShared(ctx, own) })
-	s.disturb(ctx, random)
-	s.calm()
-	all.Wait()
-	for _, judge := range judges {
-		judge()
+	return func() {
+		cancel()
+		all.Wait()
 	}
-	calm := s.now()
-	s.agree(2 * time.Minute)
-	s.healed = s.now() - calm
+}
+
+// checkKept checks that a write has found the tokens of the writes that were acknowledged before.
+func (c *caller) checkKept(key string, k *tokens, o *operation) {
+	if c.g.full || (o.err != nil && !errors.Is(o.err, node.ErrNotFound)) || c.at.ending.Load() {
+		return
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	found, get := strings.Fields(o.got.data), call{at: c.at, began: o.began, ended: o.ended}
+	for token, w := range k.acked {
+		if w.acked >= o.began || slices.Contains(found, token) {
+			continue
+		}
+		if c.s.whyUnknown(w, get, false) == none && c.s.whyLostAll(subject{c.g.name, key, least(c.g.variants, replicasOf)}, w.told) == none {
+			c.s.broken("%s %q: an acknowledged write is lost\n  %v\n  %v\n%s", c.g.name, key, k.calls[token], o, c.s.holders(c.g.name, key))
+		}
+		delete(k.acked, token)
+	}
+	if o.err == nil {
+		k.acked[strings.TrimSpace(string(o.update.Data))] = &state{by: c.at, told: o.began, acked: o.ended}
+	}
 }
 
 // remakeShared has members close groups during calls, and make them again, until ctx ends.
@@ -83,6 +115,7 @@ func (c *caller) addTokens(ctx context.Context, key string, k *tokens) {
 		k.mu.Lock()
 		k.calls[strings.TrimSpace(string(o.update.Data))] = o
 		k.mu.Unlock()
+		c.checkKept(key, k, o)
 		if op = []node.UpdateOp{node.Append, node.Prepend}[c.random.IntN(2)]; errors.Is(o.err, node.ErrNotFound) {
 			op = node.Add
 		}

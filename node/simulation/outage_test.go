@@ -100,7 +100,6 @@ func (o *outage) run() {
 func (o *outage) restartInTurn() {
 	for _, m := range o.healthy() {
 		o.leave(m)
-		m.saved.Store(true)
 		time.Sleep(o.gap(2 * time.Second))
 		o.startAgain(m)
 		o.agree(time.Minute)

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/membership/simnet"
-	"github.com/p2pcache/p2pcache/node"
 )
 
 // pause is a time in which a member's process stands still.
@@ -36,10 +35,6 @@ func (s *simulation) pause(m *member, p pause) {
 		return
 	}
 	t := &trouble{what: m.name + " " + p.String(), members: []netip.Addr{m.process.ip}, apart: true, total: true, pause: &p}
-	onRing := slices.DeleteFunc(m.Members(), func(other node.Member) bool { return other.Draining })
-	t.unknown = slices.DeleteFunc(s.running(), func(other *member) bool {
-		return slices.ContainsFunc(onRing, func(known node.Member) bool { return known.Name == other.name })
-	})
 	if p.deaf {
 		t.link = func(path simnet.Path) simnet.Link { return simnet.Link{Cut: path.To == m.process.ip} }
 	}
@@ -54,27 +49,6 @@ func (s *simulation) pause(m *member, p pause) {
 		end()
 		m.pausing.Store(false)
 		m.process.resume()
-	})
-}
-
-// inPlaceFor is for how long a member may serve what it has loaded in place of the key's owner.
-const inPlaceFor = 5 * time.Second
-
-// wasJustPaused reports whether a member is paused at a time, or was so recently that the calls
-// which failed in the pause may still keep its circuit breakers open.
-func (s *simulation) wasJustPaused(m *member, at time.Duration) bool {
-	const untilFirstReply = 100 * time.Millisecond
-	return s.any(at-untilFirstReply, at, func(t *trouble) bool { return t.pauses() && t.concerns(m.process.ip) })
-}
-
-// loadedInPause reports whether the member of a Get has just loaded the state with a number in
-// place of the owner, because of its own pause. A real process sends no request then. Here its
-// callers go on, and their clock readings can hide the pause from it. So it acts like a member that
-// cannot reach the owner: see "No stale reads after a write" in docs/trust.md. c.key.mu is held.
-func loadedInPause(c call, found int) bool {
-	return slices.ContainsFunc(c.key.loads, func(l *load) bool {
-		isFound := l.number == found || (found == 0 && l.absent)
-		return isFound && l.ok && l.standsIn && l.at == c.at && c.began <= l.ended+inPlaceFor
 	})
 }
 
@@ -137,7 +111,7 @@ func slowLinks(members []*member, delay time.Duration) *trouble {
 		hosts = append(hosts, m.process.ip)
 	}
 	return &trouble{
-		what: fmt.Sprintf("%v more to and from %s", delay, list(hosts)), members: hosts, apart: true, mutual: true,
+		what: fmt.Sprintf("%v more to and from %s", delay, list(hosts)), members: hosts, apart: true,
 		link: func(p simnet.Path) simnet.Link {
 			if slices.Contains(hosts, p.From) || slices.Contains(hosts, p.To) {
 				return simnet.Link{Delay: delay}

@@ -38,6 +38,8 @@ type process struct {
 	// hold reports whether a connection's data is held back from a write of some size on.
 	hold atomic.Pointer[func(c *lateConn, size int) bool]
 
+	writes, packets atomic.Int64 // what it has sent by TCP and by UDP
+
 	lag atomic.Int64 // how long it takes for each packet and each read, as a Duration
 
 	mu     sync.Mutex
@@ -63,21 +65,14 @@ func (p *process) machine() machine.Machine {
 
 }
 
-// freeze stops the clock of a paused process until it goes on, as in a virtual machine. Only the
-// node's watch for pauses reads that clock.
+// freeze stops the clock of a paused process until it goes on, as in a suspended machine. Its wall
+// clock runs on.
 func (p *process) freeze() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.paused != nil && p.frozen.IsZero() {
 		p.frozen = time.Now()
 	}
-}
-
-// skip makes the clock that freeze stops jump ahead.
-func (p *process) skip(d time.Duration) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.stood -= d
 }
 
 func (p *process) stoodStill() time.Duration {
@@ -283,6 +278,11 @@ func (s *stream) Read(b []byte) (int, error) {
 	return n, err
 }
 
+func (s *stream) Write(b []byte) (int, error) {
+	s.process.writes.Add(1)
+	return s.Conn.Write(b)
+}
+
 func (s *stream) Close() error {
 	s.process.remove(s)
 	return s.Conn.Close()
@@ -306,5 +306,6 @@ func (c packetConn) ReadFromUDPAddrPort(b []byte) (int, netip.AddrPort, error) {
 
 func (c packetConn) WriteToUDPAddrPort(b []byte, to netip.AddrPort) (int, error) {
 	c.process.running()
+	c.process.packets.Add(1)
 	return c.PacketConn.WriteToUDPAddrPort(b, to)
 }

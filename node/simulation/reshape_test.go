@@ -3,17 +3,15 @@ package simulation_test
 import (
 	"context"
 	"errors"
-	"fmt"
 	"math/rand/v2"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
 )
 
-// Groups close and resize at the worst moments, and their logs overflow.
+// Groups close and resize at the worst moments.
 
 // reshapeGroups has members resize, close and make groups until ctx ends.
 func (s *simulation) reshapeGroups(ctx context.Context, random *rand.Rand) {
@@ -91,64 +89,4 @@ func (s *simulation) closeDuringPause(random *rand.Rand, m *member, g *group) {
 		s.closeGroup(other, g, time.Duration(random.IntN(200))*time.Millisecond)
 	}
 	calls.Wait()
-}
-
-// overflowLogs has logs overflow a few times while a member is away, until ctx ends.
-func (s *simulation) overflowLogs(ctx context.Context, random *rand.Rand) {
-	for left := 3; s.overflows && left > 0 && ctx.Err() == nil; {
-		sleep(ctx, time.Duration(random.IntN(10_000))*time.Millisecond)
-		now, usable, g := s.now(), s.usable(), oneOf(random, s.groups...)
-		// So many writes would also fill the table of lags, which is a limit of its own.
-		if len(usable) > 0 && g.cfg.OriginLag == 0 && s.any(now, now, func(t *trouble) bool { return t.apart }) {
-			s.overflow(oneOf(random, usable...), g, len(usable))
-			left--
-		}
-	}
-}
-
-// overflowedSince reports whether the group's logs may have forgotten writes from a time on.
-func (g *group) overflowedSince(from time.Duration) bool {
-	until := time.Duration(g.overflowed.Load())
-	return until > 0 && until >= from
-}
-
-// overflow removes long keys that nobody uses, until the logs of so many members are full.
-func (s *simulation) overflow(at *member, g *group, members int) {
-	made := at.groups[g.index].Load()
-	if made == nil {
-		return
-	}
-	keys := make([]string, 32) // twice the log of a group of 1 MiB
-	for i := range keys {
-		keys[i] = fmt.Sprintf("other/%d/%s", i, strings.Repeat(".", 4000))
-	}
-	g.overflowed.Store(int64(s.now() + patience))
-	defer func() { g.overflowed.Store(int64(s.now())) }()
-	defer s.noteOverflow(s.now())
-	at.wrote.CompareAndSwap(0, int64(s.now()))
-	s.timeline.add(s, "%s fills the logs of %s", at.name, g.name)
-	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
-	defer cancel()
-	for range members + 1 {
-		if made.Remove(ctx, keys...) != nil {
-			return
-		}
-	}
-}
-
-// noteOverflow notes that journals were filled from a time until now.
-func (s *simulation) noteOverflow(from time.Duration) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.journalFills = append(s.journalFills, &trouble{from: from, until: s.now()})
-}
-
-// overflowedAround reports whether journals were filled in the three terms before the others may
-// have noticed an absence that began at a time.
-func (s *simulation) overflowedAround(away time.Duration) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return slices.ContainsFunc(s.journalFills, func(t *trouble) bool {
-		return t.during(away-s.inTerms(3*time.Second), away+s.notice)
-	})
 }

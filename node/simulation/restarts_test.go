@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/internal/hook"
-	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -44,16 +43,13 @@ func (s *simulation) awaitDirectory(dir string) {
 func (s *simulation) runRestarts() {
 	random := s.random(600)
 	s.snapshots = s.t.TempDir()
-	s.drawQuorum()
-	// A member that draws another weight may get more keys than fit. With a quorum, the last
-	// members to stop take no writes.
-	s.fills = !s.differs && s.quorum.size == 0 && random.IntN(4) > 0
+	// A member that draws another weight may get more keys than fit.
+	s.fills = !s.differs && random.IntN(4) > 0
 	stopMute := s.openMuteHost()
-	for i := range s.quorum.fit(1 + max(random.IntN(min(s.plan.members, 5)), random.IntN(3))) {
+	for i := range 1 + max(random.IntN(min(s.plan.members, 5)), random.IntN(3)) {
 		s.start(launch{name: fmt.Sprintf("n%d", i), ip: ipOf(i), clockError: s.clockError(random)})
 	}
 	s.agree(30 * time.Second)
-	stopWatching := s.watchRings()
 	if s.fills {
 		s.stopFilled(fork(random))
 	}
@@ -68,16 +64,13 @@ func (s *simulation) runRestarts() {
 	defer cancel()
 	var closes sync.WaitGroup
 	closes.Go(func() { s.closeGroups(ctx, s.random(601)) })
-	closes.Go(func() { s.overflowLogs(ctx, s.random(602)) })
 	s.whileUsed(random, 1+random.IntN(users/2), func() { s.disturb(ctx, random) })
 	closes.Wait()
 	s.calm()
-	s.restoreQuorum()
 	calm := s.now()
 	s.agree(2 * time.Minute)
 	s.healed = s.now() - calm
 	s.getAll()
-	stopWatching()
 	for _, m := range s.running() {
 		s.stop(m)
 	}
@@ -183,12 +176,6 @@ func (r *restart) noteLoss() {
 	}
 }
 
-func (s *simulation) noteLossOfAll() {
-	for range mostMembers {
-		s.noteCrash(nil)
-	}
-}
-
 // stopAll has the members stop at once, nearly at once, or one after the other.
 func (r *restart) stopAll() {
 	var leaves sync.WaitGroup
@@ -232,7 +219,7 @@ func (r *restart) drawStop(m *member) func() {
 			r.saved.Store(true)
 		}
 		r.stop(m)
-		if m.saved.Store(!loses); loses {
+		if loses {
 			r.timeline.add(r.simulation, "%s loses its snapshot", m.name)
 			if err := os.RemoveAll(filepath.Join(r.snapshots, m.dir)); err != nil {
 				r.t.Error(err)
@@ -334,87 +321,6 @@ func TestARemovalWithASlowClockOutlastsASnapshot(t *testing.T) {
 	})
 }
 
-// n0 has a value that n1 has removed. They see each other, but one of them leaves before
-// n1 has sent its log.
-func TestInterruptedRejoinLosesNoRemoval(t *testing.T) {
-	for name, leavers := range map[string][]int{"the writer leaves": {1}, "the holder leaves": {0}, "both leave": {1, 0}} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				s := &script{simulation: newSimulation(t, 1)}
-				s.groups, s.snapshots = nil, t.TempDir()
-				how := []launch{{name: "n0", ip: ipOf(0)}, {name: "n1", ip: ipOf(1)}}
-				defer s.stopAll()
-				s.add(how[0], node.GroupConfig{})
-				for _, key := range []string{"removed", "kept"} {
-					s.must(s.group(0, "kept").Set(t.Context(), key, node.Value{Data: []byte("0")}))
-				}
-				time.Sleep(time.Second)
-				s.members[0].wrong = "apart" // so it is no seed
-				s.add(how[1], node.GroupConfig{})
-				s.members[0].wrong = ""
-				s.must(s.group(1, "kept").Remove(t.Context(), "removed"))
-				time.Sleep(10 * time.Second)
-
-				s.begin(&trouble{what: "slow HTTP", link: func(p simnet.Path) simnet.Link {
-					return simnet.Link{Delay: map[uint16]time.Duration{httpPort: 50 * time.Millisecond}[p.Port]}
-				}})
-				var joins sync.WaitGroup
-				defer joins.Wait()
-				joins.Go(func() { s.join(s.members[1]) })
-				for len(s.members[0].Owners("kept", "kept", 2)) < 2 {
-					time.Sleep(time.Millisecond)
-				}
-				heal := s.begin(&trouble{what: "no HTTP", link: func(p simnet.Path) simnet.Link { return simnet.Link{Cut: p.Port == httpPort} }})
-				time.Sleep(3 * time.Second) // they leave each other out
-				for _, i := range leavers {
-					s.leave(s.members[i])
-				}
-				heal()
-				for _, i := range leavers {
-					s.add(how[i], node.GroupConfig{})
-				}
-				time.Sleep(snapshotWait)
-				s.want(2, "kept", []string{"removed"}, "")
-				s.want(2, "kept", []string{"kept"}, "0")
-			})
-		})
-	}
-}
-
-// Both sides of a partition stop, long after one of them has removed keys of the other. A restore
-// must apply the writes since the sides parted, and keep the other values.
-func TestRestartOfAllDuringAPartitionUndoesNoRemoval(t *testing.T) {
-	const holder, writer = 0, 1
-	for name, order := range map[string][]int{
-		"the holder stops first": {holder, writer},
-		"the writer stops first": {writer, holder},
-	} {
-		t.Run(name, func(t *testing.T) {
-			playWithSnapshots(t, func(s *script) {
-				s.startHosts(holder, writer)
-				s.fill()
-				own := s.ownedBy(holder)
-				removed, untouched := own[:10], own[10:]
-				heal := s.isolate(writer)
-				time.Sleep(long)
-				s.both(writer, func(g *node.Group) error { return g.Remove(s.t.Context(), removed...) })
-				for _, member := range order {
-					time.Sleep(20 * time.Second)
-					s.leave(s.members[member])
-				}
-				heal()
-
-				last := s.startHosts(holder, writer)
-				time.Sleep(snapshotWait)
-				s.want(last, "kept", removed, "")
-				s.want(last, "loaded", removed, "1")
-				s.want(last, "kept", untouched, "0")
-				s.want(last, "loaded", untouched, "0")
-			})
-		})
-	}
-}
-
 // playWithSnapshots runs a script whose members have snapshots. It begins without any member.
 func playWithSnapshots(t *testing.T, run func(*script)) {
 	t.Helper()
@@ -424,14 +330,6 @@ func playWithSnapshots(t *testing.T, run func(*script)) {
 		defer s.stopAll()
 		run(s)
 	})
-}
-
-// startHosts starts a member on each of some hosts, and returns the index of the last member.
-func (s *script) startHosts(hosts ...int) (last int) {
-	for _, host := range hosts {
-		s.add(launch{name: fmt.Sprint("n", host), ip: ipOf(host)}, node.GroupConfig{})
-	}
-	return len(s.members) - 1
 }
 
 // n1 returns with a higher weight, and owns keys that only n0 has saved. n0 still holds all keys,

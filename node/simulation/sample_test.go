@@ -29,13 +29,9 @@ var (
 	changeWeights = weights{
 		"join": 12, "leave": 18, "crash": 14, "deploy": 8, "replace": 6, "restart": 4, "move": 10, "cross": 20,
 		"heal": 4, "partition": 3, "reject": 3, "pause": 3, "slow": 3, "delay": 3, "late": 1,
-		"close": 3, "open": 10, "age": 6,
+		"close": 3, "open": 10,
 	}
 )
-
-// waitEvery is how rarely a case ends with an hour of simulated time, which costs as much as 30
-// other cases.
-const waitEvery = 600
 
 // listCases returns all cases of a run. They are mixed, so each part of the list has all kinds.
 func listCases(seed uint64) []smallCase {
@@ -53,12 +49,6 @@ func sampleCases(seed uint64, count int) (cases []smallCase) {
 			draw = drawBasicCase
 		}
 		c := draw(random)
-		if len(cases)%waitEvery == waitEvery-1 {
-			if len(c.layout().sides()) == 1 || len(c.steps) >= sampledSteps {
-				continue
-			}
-			c = c.then(step{kind: "wait"})
-		}
 		if c.varies() && !seen[c.String()] {
 			seen[c.String()] = true
 			cases = append(cases, c)

@@ -29,7 +29,7 @@ func together(random *rand.Rand, changes ...func()) {
 // joins returns the starts of up to count members on new machines, as far as there is room.
 func (s *simulation) joins(random *rand.Rand, count int) (changes []func()) {
 	const firstMachine, machines = 200, 50 // beyond those of disturb and startShared
-	for range min(count, s.room(), machines-s.scaled) {
+	for range min(count, machines-s.scaled) {
 		i := firstMachine + s.scaled
 		s.scaled++
 		how := launch{name: fmt.Sprintf("n%d", i), ip: ipOf(i), clockError: s.clockError(random), without: s.leftOut(random)}

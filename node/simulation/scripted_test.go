@@ -10,7 +10,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
@@ -26,9 +25,6 @@ type script struct {
 	keys    []string
 	state   atomic.Int64 // what the origin has for all keys
 }
-
-// emptyOrigin is the state of an origin that has no value for any key.
-const emptyOrigin = -1
 
 // play runs a script on members that hold all keys in both groups, with the value "0".
 func play(t *testing.T, size int, cfg node.GroupConfig, run func(*script)) {
@@ -48,7 +44,6 @@ func play(t *testing.T, size int, cfg node.GroupConfig, run func(*script)) {
 // fill gives all keys the value "0" in both groups. The origin has "1" afterwards.
 func (s *script) fill() {
 	s.agree(30 * time.Second)
-	time.Sleep(time.Minute) // nobody asks previous owners any more
 	for i := range 300 {
 		s.keys = append(s.keys, fmt.Sprintf("key/%03d", i))
 		s.must(s.group(0, "kept").Set(s.t.Context(), s.keys[i], node.Value{Data: []byte("0")}))
@@ -63,11 +58,7 @@ func (s *script) add(how launch, cfg node.GroupConfig) {
 	_, err := m.NewGroup("kept", cfg)
 	s.must(err)
 	cfg.Load = func(context.Context, string) (node.Value, error) {
-		state := s.state.Load()
-		if state == emptyOrigin {
-			return node.Value{}, node.ErrNotFound
-		}
-		return node.Value{Data: fmt.Append(nil, state)}, nil
+		return node.Value{Data: fmt.Append(nil, s.state.Load())}, nil
 	}
 	_, err = m.NewGroup("loaded", cfg)
 	s.must(err)
@@ -110,8 +101,8 @@ func (s *script) both(member int, write func(*node.Group) error) {
 	s.must(errors.Join(write(s.group(member, "kept")), write(s.group(member, "loaded"))))
 }
 
-// long is longer than members that seem dead are sent writes.
-const long = 40 * time.Second
+// long is longer than any timeout of the views.
+const long = 20 * time.Second
 
 func TestPauseCostsOnlyKeysWrittenMeanwhile(t *testing.T) {
 	for _, p := range testenv.First(1, []pause{{}, {deaf: true}, {frozen: true, deaf: true}}) {
@@ -133,26 +124,9 @@ func TestPauseCostsOnlyKeysWrittenMeanwhile(t *testing.T) {
 				s.want(0, "kept", s.keys[:150], "")
 				s.want(0, "kept", s.keys[150:200], "set")
 				s.want(0, "kept", s.keys[200:], "0")
-				s.want(0, "loaded", s.keys[200:], "0")
 			})
 		})
 	}
-}
-
-func TestMembersThatArePausedInTurnServeNothingOld(t *testing.T) {
-	play(t, 2, node.GroupConfig{}, func(s *script) {
-		own := s.ownedBy(1)
-		s.pause(s.members[0], pause{lasts: long, deaf: true})
-		time.Sleep(long - time.Second)
-		s.pause(s.members[1], pause{lasts: long + 5*time.Second, deaf: true})
-		woke := time.After(long + 5*time.Second + time.Millisecond)
-		time.Sleep(long)
-		s.both(0, func(g *node.Group) error { return g.Remove(s.t.Context(), own[:20]...) })
-		<-woke
-		s.want(1, "loaded", own[:20], "1")
-		s.want(1, "kept", own[:20], "")
-		s.want(1, "kept", own[20:], "0")
-	})
 }
 
 func TestPausedMemberDelaysOtherKeysOnlyAtFirst(t *testing.T) {
@@ -173,7 +147,7 @@ func TestPausedMemberDelaysOtherKeysOnlyAtFirst(t *testing.T) {
 	})
 }
 
-// The member hides its copy of the key, and neither the owner nor its log comes.
+// The member has a replica of the key, but gets no lease.
 func TestAGetAfterAPauseKeepsTimeForTheOrigin(t *testing.T) {
 	play(t, 2, node.GroupConfig{Replicas: 2, LoadTimeout: 2 * time.Second}, func(s *script) {
 		s.pause(s.members[0], pause{lasts: 3 * time.Second})
@@ -182,96 +156,6 @@ func TestAGetAfterAPauseKeepsTimeForTheOrigin(t *testing.T) {
 		time.Sleep(3*time.Second + time.Millisecond)
 		s.want(0, "loaded", []string{key}, "1")
 	})
-}
-
-// Two logs are missing, so the owner hides its values for minutes. Its replica was there all along.
-func TestAnOwnerThatHidesAValueAsksItsReplica(t *testing.T) {
-	testenv.Long(t)
-	play(t, 4, node.GroupConfig{Replicas: 2}, func(s *script) {
-		own := slices.DeleteFunc(s.ownedBy(0), func(key string) bool {
-			return s.members[0].Owners("kept", key, 2)[1].Name != "n1"
-		})
-		s.pause(s.members[0], pause{lasts: 10 * time.Second, deaf: true})
-		time.Sleep(5 * time.Second)
-		for _, m := range s.members[2:] {
-			s.pause(m, pause{lasts: 4 * long, deaf: true})
-		}
-		time.Sleep(2 * long)
-		if _, served := hook.Of(s.group(0, "kept")).Held(own[0]); served {
-			s.t.Fatal("the owner hides nothing")
-		}
-		s.want(0, "kept", own, "0")
-	})
-}
-
-// The member doubts its older values while the other one is silent, and drops them when that dies.
-func TestLostJournalSparesSetsAfterPause(t *testing.T) {
-	play(t, 2, node.GroupConfig{}, func(s *script) {
-		own := s.ownedBy(0)
-		s.pause(s.members[0], pause{lasts: 10 * time.Second})
-		time.Sleep(9 * time.Second)
-		s.pause(s.members[1], pause{lasts: long})
-		time.Sleep(10 * time.Second)
-		s.must(s.group(0, "kept").Set(s.t.Context(), own[0], node.Value{Data: []byte("set")}))
-		time.Sleep(time.Second)
-		s.kill(s.members[1])
-		time.Sleep(6 * time.Minute)
-		s.want(0, "kept", own[:1], "set")
-		s.want(0, "kept", own[1:], "")
-	})
-}
-
-// The owner lacks two journals for its first pause. Those members stay away, so a second pause must
-// not cost what was set in between: neither while the owner waits, nor when it gives up.
-func TestSecondPauseSparesSetsDuringADoubt(t *testing.T) {
-	testenv.Long(t)
-	play(t, 4, node.GroupConfig{}, func(s *script) {
-		old, set, removed := s.setDuringDoubt(time.Hour)
-		s.pause(s.members[0], pause{lasts: 10 * time.Second, deaf: true})
-		time.Sleep(8 * time.Second)
-		s.must(s.group(1, "kept").Remove(s.t.Context(), removed...))
-		for _, wait := range []time.Duration{10 * time.Second, 6 * time.Minute} {
-			time.Sleep(wait)
-			s.want(0, "kept", set, "set")
-			s.want(0, "kept", removed, "")
-			s.want(0, "kept", old, "")
-		}
-	})
-}
-
-// In the second pause, the two members return, take a write, and crash. The owner may find them
-// gone before it hears that they were back.
-func TestSecondPauseHidesSetsIfTheLostMembersWereBack(t *testing.T) {
-	testenv.Long(t)
-	play(t, 4, node.GroupConfig{}, func(s *script) {
-		_, _, removed := s.setDuringDoubt(2 * long)
-		s.pause(s.members[0], pause{lasts: 3 * long, deaf: true})
-		time.Sleep(2 * long)
-		s.must(s.group(2, "kept").Remove(s.t.Context(), removed...))
-		for _, m := range s.members[2:] {
-			s.kill(m)
-		}
-		time.Sleep(2 * long)
-		s.want(0, "kept", removed, "")
-	})
-}
-
-// setDuringDoubt makes n0 doubt its values, because n2 and n3 go away for some time during its
-// pause. It returns keys of n0: the old ones, and two lists of those that it has set since.
-func (s *script) setDuringDoubt(away time.Duration) (old, set, alsoSet []string) {
-	own := s.ownedBy(0)
-	s.pause(s.members[0], pause{lasts: 10 * time.Second, deaf: true})
-	time.Sleep(5 * time.Second)
-	for _, m := range s.members[2:] {
-		s.pause(m, pause{lasts: away, deaf: true})
-	}
-	time.Sleep(long)
-	old, set = own[:2], own[2:]
-	for _, key := range set {
-		s.must(s.group(0, "kept").Set(s.t.Context(), key, node.Value{Data: []byte("set")}))
-	}
-	s.want(0, "kept", old, "")
-	return old, set[:2], set[2:]
 }
 
 func TestAPauseOfAllCostsNoLoad(t *testing.T) {
@@ -285,71 +169,6 @@ func TestAPauseOfAllCostsNoLoad(t *testing.T) {
 			s.want(i, "kept", s.keys, "0")
 		}
 	})
-}
-
-func TestPausedMemberServesNothingStaleIfOwnerDies(t *testing.T) {
-	for size, untouched := range map[int]string{2: "1", 3: "0"} { // the third member is a witness
-		t.Run(fmt.Sprint(size, " members"), func(t *testing.T) {
-			play(t, size, node.GroupConfig{}, func(s *script) {
-				own := s.ownedBy(0)
-				s.pause(s.members[0], pause{lasts: long + 5*time.Second})
-				woke := time.After(long + 5*time.Second + time.Millisecond)
-				time.Sleep(long)
-				s.both(1, func(g *node.Group) error { return g.Remove(s.t.Context(), own[:20]...) })
-				s.kill(s.members[1])
-				<-woke
-				s.want(0, "loaded", own[:20], "1")
-				s.want(0, "kept", own[:20], "")
-				s.want(0, "loaded", own[20:], untouched)
-			})
-		})
-	}
-}
-
-func TestTheLogOutlivesARollingRestartDuringAPause(t *testing.T) {
-	play(t, 2, node.GroupConfig{}, func(s *script) {
-		own := s.ownedBy(0)
-		s.pause(s.members[0], pause{lasts: 2 * long, deaf: true})
-		woke := time.After(2*long + time.Millisecond)
-		time.Sleep(long)
-		s.both(1, func(g *node.Group) error { return g.Remove(s.t.Context(), own[:20]...) })
-		for i := 2; i < 4; i++ {
-			s.add(launch{name: fmt.Sprint("n", i), ip: ipOf(i)}, node.GroupConfig{})
-			time.Sleep(5 * time.Second)
-			s.leave(s.members[i-1])
-		}
-		<-woke
-		s.agree(time.Minute)
-		time.Sleep(5 * time.Second)
-		s.want(0, "kept", own[:20], "")
-		s.want(0, "kept", own[20:], "0")
-	})
-}
-
-// The third member belongs to another service, so its journals have no writes of these groups.
-func TestAMemberDoesNotVouchForAGroupThatItLacks(t *testing.T) {
-	testenv.Long(t)
-	for name, stop := range map[string]func(*simulation, *member){"leave": (*simulation).leave, "kill": (*simulation).kill} {
-		t.Run(name, func(t *testing.T) {
-			play(t, 2, node.GroupConfig{}, func(s *script) {
-				own := s.ownedBy(0)
-				s.start(launch{name: "n2", ip: ipOf(2)})
-				private, err := s.members[0].NewGroup("private", node.GroupConfig{})
-				s.must(err)
-				s.must(private.Set(s.t.Context(), own[0], node.Value{Data: []byte("0")}))
-				time.Sleep(long)
-				s.pause(s.members[0], pause{lasts: long})
-				time.Sleep(long / 2)
-				s.both(1, func(g *node.Group) error { return g.Remove(s.t.Context(), own...) })
-				stop(s.simulation, s.members[1])
-				s.add(launch{name: "n3", ip: ipOf(3)}, node.GroupConfig{})
-				time.Sleep(long)
-				s.want(0, "kept", own, "")
-				s.want(0, "loaded", own, "1")
-				s.want(0, "private", own[:1], "0")
-			})
-		})
-	}
 }
 
 // The replica sees the owner leave, and sends its entries to the next replica. The owner's last
@@ -374,59 +193,6 @@ func TestReplicaForwardsWriteToHandoffTarget(t *testing.T) {
 	})
 }
 
-// The joiner knows of no earlier write, so it would take any value that is handed over to it.
-func TestReturningMemberGivesJoinerNothingStale(t *testing.T) {
-	play(t, 2, node.GroupConfig{}, func(s *script) {
-		own := s.ownedBy(0)
-		s.pause(s.members[0], pause{lasts: 2 * long, deaf: true, frozen: true})
-		woke := time.After(2*long + time.Millisecond)
-		time.Sleep(long)
-		s.both(1, func(g *node.Group) error { return g.Remove(s.t.Context(), own...) })
-		s.add(launch{name: "n2", ip: ipOf(2)}, node.GroupConfig{})
-		s.begin(s.unevenDelay(50 * time.Millisecond))
-		<-woke
-		s.agree(time.Minute)
-		time.Sleep(5 * time.Second)
-		s.want(2, "kept", own, "")
-		s.want(2, "loaded", own, "1")
-	})
-}
-
-func TestALogThatOverflowsDropsOlderValues(t *testing.T) {
-	play(t, 2, node.GroupConfig{MaxBytes: 1 << 20, MaxKeyBytes: 4096}, func(s *script) {
-		s.pause(s.members[0], pause{lasts: long + time.Second})
-		time.Sleep(long)
-		s.both(1, func(g *node.Group) error { return g.Remove(s.t.Context(), s.keys...) })
-		for i := range 500 {
-			s.both(1, func(g *node.Group) error { return g.Remove(s.t.Context(), fmt.Sprintf("%4000d", i)) })
-		}
-		time.Sleep(2 * time.Second)
-		s.want(0, "loaded", s.keys, "1")
-		s.want(0, "kept", s.keys, "")
-	})
-}
-
-func TestNoValueSurvivesThatTheOtherSideHasRemoved(t *testing.T) {
-	play(t, 4, node.GroupConfig{Replicas: 2}, func(s *script) {
-		side := func(p simnet.Path) bool { return p.From == ipOf(0) || p.From == ipOf(1) }
-		heal := s.begin(&trouble{what: "a partition", link: func(p simnet.Path) simnet.Link {
-			return simnet.Link{Cut: side(p) != side(simnet.Path{From: p.To})}
-		}})
-		time.Sleep(long)
-		s.both(0, func(g *node.Group) error { return g.Remove(s.t.Context(), s.keys[:100]...) })
-		s.both(3, func(g *node.Group) error { return g.Remove(s.t.Context(), s.keys[100:200]...) })
-		heal()
-		s.agree(time.Minute)
-		time.Sleep(time.Second)
-		for i := range s.members {
-			s.want(i, "loaded", s.keys[:200], "1")
-			s.want(i, "kept", s.keys[:200], "")
-			s.want(i, "loaded", s.keys[200:], "0")
-			s.want(i, "kept", s.keys[200:], "0")
-		}
-	})
-}
-
 func TestMemberWithFrozenClockReadsOwnWrite(t *testing.T) {
 	play(t, 2, node.GroupConfig{}, func(s *script) {
 		key := s.ownedBy(1)[:1]
@@ -436,16 +202,5 @@ func TestMemberWithFrozenClockReadsOwnWrite(t *testing.T) {
 		s.pause(s.members[0], pause{lasts: 700 * time.Millisecond, frozen: true})
 		s.must(s.group(0, "loaded").Remove(s.t.Context(), key...))
 		s.want(0, "loaded", key, "1")
-	})
-}
-
-func TestMembersAloneOnRingsExchangeWrites(t *testing.T) {
-	play(t, 2, node.GroupConfig{}, func(s *script) {
-		key := s.ownedBy(0)[:1]
-		s.begin(&trouble{what: "no gossip", link: func(p simnet.Path) simnet.Link { return simnet.Link{Cut: p.Port != httpPort} }})
-		time.Sleep(10 * time.Second)
-		s.must(s.group(1, "loaded").Set(s.t.Context(), key[0], node.Value{Data: []byte("0")}))
-		s.must(s.group(0, "loaded").Remove(s.t.Context(), key...))
-		s.want(1, "loaded", key, "1")
 	})
 }

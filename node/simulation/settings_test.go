@@ -16,11 +16,10 @@ import (
 
 // variety says what happens in a history besides its troubles. In the zero value, nothing does.
 type variety struct {
-	differs   bool // members have different settings
-	cancels   bool // callers cancel their contexts
-	vanishes  bool // rows vanish from origins, and nobody tells the cluster
-	reshapes  bool // groups close and resize during loads and pauses
-	overflows bool // logs overflow
+	differs  bool // members have different settings
+	cancels  bool // callers cancel their contexts
+	vanishes bool // rows vanish from origins, and nobody tells the cluster
+	reshapes bool // groups close and resize during loads and pauses
 
 	terms []time.Duration // of the members' profiles, the longest last; nil: all have the default
 
@@ -45,20 +44,24 @@ func (d *dice) below(n int) int {
 
 func oneOf[T any](random *rand.Rand, choices ...T) T { return choices[random.IntN(len(choices))] }
 
+func durationBelow(random *rand.Rand, most time.Duration) time.Duration {
+	return time.Duration(random.Int64N(int64(most)))
+}
+
 // drawVariety draws the variety of a random history. Call it before a member starts.
 func (s *simulation) drawVariety() {
 	random := s.random(700)
 	s.choosing.random, s.cancelling.random = s.random(701), s.random(702)
 	s.differs, s.cancels, s.vanishes = random.IntN(2) == 0, random.IntN(2) == 0, random.IntN(2) == 0
-	s.reshapes, s.overflows = random.IntN(3) == 0, random.IntN(5) == 0
+	s.reshapes = random.IntN(3) == 0
 	if !s.differs {
 		return
 	}
-	s.encrypting.random = s.random(734) // a stream with which the seeds in failedOnce keep "auto"
+	s.encrypting.random = s.random(734)
 	s.encryption = oneOf(s.encrypting.random, "", "off", "required")
 	if terms := oneOf[time.Duration](random, 1, 1, 1, 1, 2, 3); terms > 1 { // their histories take longer
 		s.terms = []time.Duration{time.Second, terms * time.Second}
-		s.settling, s.notice, s.yielding = terms*settling, terms*notice, terms*yielding
+		s.settling, s.notice = terms*settling, terms*notice
 	}
 	for _, g := range s.groups {
 		g.variants = append(g.variants, g.drawVariant(random), g.drawVariant(random))

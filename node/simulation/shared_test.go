@@ -317,6 +317,7 @@ func (s *simulation) closeShared(random *rand.Rand, g *sharedGroup) {
 func (s *simulation) dropShared(m *member, g *sharedGroup) {
 	if made := m.shared[g.index].Swap(nil); made != nil {
 		s.timeline.add(s, "%s closes %s", m.name, g.name)
+		s.noteLoss(m, g.name)
 		if err := made.Close(); err != nil && !m.ending.Load() {
 			s.broken("%s closes a group: %v", m.name, err)
 		}

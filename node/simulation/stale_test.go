@@ -91,8 +91,6 @@ type read struct {
 func (k *key) beginRead(l *load) (end func()) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	l.kept = k.keptLoad(l.at)
-	l.standsIn = k.group.s.wasJustPaused(l.at, l.began) && k.ownerFor(l.at) != l.at
 	r := &read{began: l.began, ended: ongoing}
 	k.reads = append(k.reads, r)
 	return func() {
@@ -193,7 +191,7 @@ func (s *simulation) lastStored(c call, number int) time.Duration {
 
 // delays reports whether a trouble keeps messages from being answered at once. A cut link does so
 // until its ends have found a relay.
-func (t *trouble) delays() bool { return t.link != nil || t.mutual || t.pauses() || t.slow }
+func (t *trouble) delays() bool { return t.link != nil || t.apart || t.pauses() || t.slow }
 
 // mayStandIn reports whether a load of a key may lately have failed, or have taken SoftTimeout.
 // That includes its waits for a slot and for other members. These come before the Loader is called,

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/membership/simnet"
-	"github.com/p2pcache/p2pcache/node"
 )
 
 // stormPackets is how many packets one host may send to another in a second. A read of a stream
@@ -86,7 +85,7 @@ func (s *simulation) stormDelay(p simnet.Path) time.Duration {
 // allowUncached raises the limit for a Get from nested caches. Nested Gets do not count, or a loop
 // of loads would excuse itself.
 func (s *simulation) allowUncached(get call) {
-	if s.traffic != nil && !get.nested && s.mayLackQuorum(get.at, get.began, get.ended) {
+	if s.traffic != nil && !get.nested && !s.isCalm(get) {
 		s.traffic.allow(uncachedPackets, get.ended)
 	}
 }
@@ -118,22 +117,4 @@ func TestALoopOfRequestsIsAMessageStorm(t *testing.T) {
 			}
 		})
 	}
-}
-
-// Members that are outside each other's views send their recent writes with every answer.
-func TestMembersThatLoseOnlyGossipPaceTheirQuestions(t *testing.T) {
-	play(t, 3, node.GroupConfig{}, func(s *script) {
-		s.begin(cutWhere(&trouble{what: "no gossip"}, func(p simnet.Path) bool {
-			return p.Port != httpPort && crosses(p, hostsOf(s.members[:1]))
-		}))
-		var seen traffic
-		s.net.Shape(func(p simnet.Path) simnet.Link {
-			_ = seen.count(p, s.now()) // the limit below is lower
-			return s.link(p)
-		})
-		time.Sleep(notice)
-		if peak := seen.busiest(); peak > 500 {
-			t.Errorf("an idle member has sent %d packets to another in a second", peak)
-		}
-	})
 }

@@ -38,19 +38,11 @@ var sentences = map[string]string{
 	"late":      "a message from %[1]s to each other member is held back",
 	"close":     "%[1]s closes the groups with an origin",
 	"open":      "%[1]s creates the groups with an origin",
-	"age":       "the clocks on the side of %[1]s jump by hours",
-}
-
-// sentencesForAll describe the steps that name no member.
-var sentencesForAll = map[string]string{
-	"heal": "all partitions end",
-	"age":  "all clocks jump by hours",
-	"wait": "an hour passes",
 }
 
 func (s step) sentence() string {
 	if s.members == "" {
-		return sentencesForAll[s.kind]
+		return "all partitions end"
 	}
 	names := strings.Split(s.members, "")
 	return fmt.Sprintf(sentences[s.kind], strings.Join(names, " and "), names[0], names[len(names)-1])
@@ -87,11 +79,12 @@ func (t transcript) format(probes []*probe) string {
 	for _, s := range t {
 		var written, confirmed int
 		for _, p := range probes {
-			if p.by == nil || p.began < s.began || p.began >= s.ended {
+			w := p.lastWrite()
+			if w.by == nil || w.told < s.began || w.told >= s.ended {
 				continue
 			}
 			written++
-			if p.confirmed {
+			if w.acked > 0 {
 				confirmed++
 			}
 		}

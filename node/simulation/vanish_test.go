@@ -60,7 +60,6 @@ func (s *simulation) judgeVanished(c call, oldest *state) error {
 		return fmt.Errorf("state %d was Set at %.4f, and its TTL is not over", oldest.number, oldest.told.Seconds())
 	}
 	gone.by, gone.told, gone.acked = c.at, gone.since, c.ended
-	gone.route = unknownRoute(c.at)
 	return nil
 }
 

@@ -67,7 +67,7 @@ func (w *walk) failOrigin() (recovers func()) {
 func (w *walk) step() {
 	up := len(w.healthy())
 	switch n := w.random.IntN(10); {
-	case n == 0 && up+len(w.down) < min(w.plan.members, 6) && w.room() > len(w.down):
+	case n == 0 && up+len(w.down) < min(w.plan.members, 6):
 		w.addMember()
 	case up == 0 || n < 3 && len(w.down) > 0:
 		w.startSome(1 + w.random.IntN(len(w.down)))

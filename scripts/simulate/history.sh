@@ -7,14 +7,14 @@
 #   scripts/simulate/history.sh BINARY DIR graceful SEED
 #   scripts/simulate/history.sh BINARY DIR case NAME
 #
-# With "+quorum" after the kind, as in seed+quorum, the members have a quorum. Prints one line:
+# Prints one line:
 #
 #   NAME FINDINGS SECONDS HASH STALE GETS LOST GETS RELOAD GETS STALE GETS LOST GETS RELOAD GETS
 #
 # FINDINGS is 0 or 1, and is also the exit code. A crash, a hang or a lack of memory is a finding,
 # too. SECONDS is the simulated time. HASH covers the traces of all parts, and is "none" if they are
 # missing or one is empty. The pairs say at how many Gets the model would have excused an outcome:
-# three for the part with all faults, and three for the graceful one.
+# three for the parts with faults, and three for the graceful one.
 # All output about a finding is kept in DIR/NAME.txt, and its first line goes to stderr.
 set -euo pipefail
 binary=$1 dir=$2 kind=$3 name=$4
@@ -25,12 +25,11 @@ readonly limit=410 # seconds of real time; a history takes ten, or minutes on a 
 # members hand off full groups over TLS needs more than 4.
 readonly memory=6
 
-case ${kind%+quorum} in
+case $kind in
   seed) flags=(-test.run '^TestHistories$' -seed "$name" -histories 1) ;;
-  memo | graceful) flags=(-test.run '^TestHistories$' -seed "$name" -histories 1 "-${kind%+quorum}") ;;
+  memo | graceful) flags=(-test.run '^TestHistories$' -seed "$name" -histories 1 "-$kind") ;;
   case) flags=(-test.run '^TestEnumeration$' -case "$name") ;;
 esac
-if [[ $kind == *+quorum ]]; then flags+=(-quorum); fi
 
 # A search and a replay must run the same history, so the caller's environment has no say. The
 # garbage collector would reorder goroutines, and GOMEMLIMIT also sets a budget of the nodes.
@@ -59,8 +58,8 @@ findings=0
 if [[ $status != 0 || -z $simulated ]]; then
   findings=1
   printf '%s\n' "$output" >"$dir/$name.txt"
-  # Log lines about members, calls and the convergence check may come before the finding.
-  first=$(awk '/ knows | Gets, |: convergence: / { next }
+  # Log lines about calls may come before the finding.
+  first=$(awk '/ Gets, / { next }
     /^ +[a-z_]+_test\.go:[0-9]+: |^panic: |^fatal error: / { sub(/^ +/, ""); print; exit }' "$dir/$name.txt")
   if [ "$status" = 124 ]; then first="no end after $limit s"; fi
   if grep -Eq '^fatal error: .*(out of memory|cannot allocate memory)' "$dir/$name.txt"; then

@@ -117,7 +117,7 @@ func TestAnInvalidCommandLineIsRefused(t *testing.T) {
 		"--times 2":                  "needs --replay",
 		"--replay 1 --enumerate":     "--replay cannot be combined with --enumerate",
 		"--enumerate --histories 2":  "--histories cannot be combined with --enumerate",
-		"--graceful --quorum":        "cannot be combined",
+		"--graceful --memo":          "cannot be combined",
 		"--check-replay --times 1":   "at least 2",
 		"--check-replay --fail-fast": "cannot be combined",
 	} {

@@ -37,7 +37,7 @@ type Entry int
 
 // The kinds of entries.
 const (
-	None   Entry = iota // it has no entry, or hides it
+	None   Entry = iota // it has no entry that it may serve
 	Held                // it is the key's owner or a replica, by its own ring and settings
 	Leased              // it has a copy, and a lease for that
 	Moved               // it has yet to hand it off
@@ -55,7 +55,7 @@ func (p Probe) Entry(key string) (kind Entry, lender uint64) {
 	switch _, served := p.Store.Lookup(key); {
 	case !served:
 		return None, 0
-	case p.view().Holds(p.hash(key)):
+	case p.View().Holds(p.Hash(key)):
 		return Held, 0
 	}
 	return Moved, 0
@@ -70,7 +70,7 @@ func (p Probe) copyOf(key string, e *lru.Entry) (kind Entry, lender uint64) {
 }
 
 // Orders reports whether the member would order a write of a key now.
-func (p Probe) Orders(key string) bool { return p.Claim.Acts(p.hash(key)) }
+func (p Probe) Orders(key string) bool { return p.Claim.Acts(p.Hash(key)) }
 
 // Revokes reports whether the member would revoke the copy of a key that another process has.
 func (p Probe) Revokes(key string, borrower uint64) bool {
@@ -78,17 +78,10 @@ func (p Probe) Revokes(key string, borrower uint64) bool {
 }
 
 // Tells returns the names of the members that this one would tell of a write that it orders.
-func (p Probe) Tells(key string) []string { return p.Propagation.Audience(p.hash(key)) }
+func (p Probe) Tells(key string) []string { return p.Propagation.Audience(p.Hash(key)) }
 
 // View returns the member's view of the group.
-func (p Probe) View() *peers.View { return p.view() }
+func (p Probe) View() *peers.View { return p.Store.Members.View() }
 
-// IsAlone reports whether the member sees no other one.
-func (p Probe) IsAlone() bool { return len(p.view().Others) == 0 }
-
-// Ring returns the fingerprint of the group's ring.
-func (p Probe) Ring() uint64 { return p.view().Ring.Fingerprint() }
-
-func (p Probe) view() *peers.View { return p.Store.Members.View() }
-
-func (p Probe) hash(key string) uint64 { return p.Store.Space.Hash(key) }
+// Hash returns the hash of a key on the group's ring.
+func (p Probe) Hash(key string) uint64 { return p.Store.Space.Hash(key) }
