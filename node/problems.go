@@ -44,7 +44,7 @@ type ProblemKind string
 // The kinds of problems that p2pcache reports.
 const (
 	ProblemNotJoined     ProblemKind = "not-joined"           // no seed has accepted the member
-	ProblemNoQuorum      ProblemKind = "no-quorum"            // see Config.MinMembers
+	ProblemNoQuorum      ProblemKind = "no-quorum"            // no majority, or below Config.MinMembers
 	ProblemCertificate   ProblemKind = "certificate-expiring" // or expired, or not yet valid
 	ProblemOriginFailing ProblemKind = "origin-failing"       // the loads of a group fail
 	ProblemReloadFailed  ProblemKind = "reload-failed"        // of the configuration, or of TLS files
@@ -145,7 +145,7 @@ func sortProblems(problems []Problem) {
 // clusterProblems returns the problems of this member's place in the cluster.
 func (n *Node) clusterProblems(s *Stats) (problems []Problem) {
 	problems = append(n.joinProblems(), n.wireProblems()...)
-	if s.NoQuorum {
+	if s.NoQuorum && !n.authority.IsStopped() {
 		problems = append(problems, n.quorumProblem())
 	}
 	return append(problems, n.rejectionProblems()...)
@@ -204,7 +204,7 @@ func (n *Node) quorumProblem() Problem {
 		p.Remedy = "start the missing members, or repair the network between them; if the cluster was scaled down, lower " +
 			n.cfg.nameOf("Config.MinMembers") + " by a configuration reload or Node.SetMinMembers"
 	case s.Seeds > 0 && !s.HadLease:
-		p.Remedy = "start more than half of the seeds, or repair the network to them"
+		p.Remedy = "start more than half of the seeds, or repair the network to them; give all members the same seeds"
 	default:
 		p.Remedy = "check that the other members are responsive, and can be reached at their HTTP addresses"
 	}

@@ -5,7 +5,8 @@ import "slices"
 // A provisional cluster has views and lease rounds, but does not serve. Provisional clusters merge,
 // and lose nothing by that. Founding is the first clearing of a view, in two steps:
 //
-//  1. Each member tells the leader its Stance. The leader goes on if one claims and none vetoes.
+//  1. Each member tells the leader its Stance. The leader goes on if one claims and none vetoes, or
+//     if all assent: they list only each other, so that nobody else is expected to found a cluster.
 //  2. Each member commits: from then on it treats the view as that of a cluster that may be serving,
 //     and vetoes the founding of another one without its processes.
 //
@@ -26,6 +27,7 @@ const (
 	Veto    Stance = iota // another cluster may be serving
 	Abstain               // it knows of none, but has no right to found one
 	Claim
+	Assent // it is not among its own seeds, but shares its view with all of them
 )
 
 // contactTerms is how long a founding waits for all contacts. Most of them are enough after that.
@@ -100,6 +102,8 @@ func (n *Node) stance() Stance {
 		return Claim
 	case hasWaited && n.hasSeeds():
 		return Claim
+	case hasWaited && !slices.ContainsFunc(n.seeds, func(addr string) bool { return !n.addrs[addr] }):
+		return Assent
 	}
 	return Abstain
 }
@@ -150,14 +154,16 @@ func (n *Node) hasSeeds() bool {
 // mayFound reports whether the leader may clear the first view. It begins the second step if the
 // first one is complete.
 func (n *Node) mayFound() bool {
-	isClaimed, isCommitted := false, true
+	isClaimed, isAssented, isCommitted := false, true, true
 	for _, f := range n.followers {
 		if f.status.Stance == Veto {
 			return false
 		}
 		isClaimed = isClaimed || f.status.Stance == Claim
+		isAssented = isAssented && f.status.Stance == Assent
 		isCommitted = isCommitted && f.status.Committed
 	}
+	isClaimed = isClaimed || isAssented
 	if isClaimed && !n.isAsked {
 		n.isAsked = true
 		n.beat()

@@ -80,10 +80,10 @@ func (s simulation) stray(logs *logBuffer) *node.Node {
 
 // With a single other member, no third one can tell which of the two is at fault.
 func TestUnreachableNodeHarmsNoMember(t *testing.T) {
-	for _, tt := range testenv.First(1, []struct {
+	for _, tt := range testenv.First(2, []struct {
 		members int
 		older   bool // the node that nobody reaches has started first
-	}{{1, false}, {1, true}, {3, false}}) {
+	}{{1, true}, {2, false}, {1, false}, {3, false}}) {
 		t.Run(fmt.Sprintf("%+v", tt), func(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {
 				var logs logBuffer
@@ -131,6 +131,10 @@ func TestUnreachableNodeHarmsNoMember(t *testing.T) {
 					t.Errorf("it does not say that it cannot be reached: %s", logs.String())
 				}
 
+				if members == 1 { // a member that has always been alone shows its view to nobody
+					wantNoQuorum(t, "Set", strays.Set(t.Context(), "written", node.Value{}))
+					return
+				}
 				// The node serves its own callers through the others, and stores nothing.
 				mustGet(t, strays, keys[0], "first")
 				mustSet(t, strays, "written", "by the stray")

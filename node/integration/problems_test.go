@@ -191,10 +191,10 @@ func TestProblemsAreBoundedAndPrintableWhateverIsAdded(t *testing.T) {
 
 func TestProblemsListPendingInvalidations(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
-		nodes, _ := s.fixedPeers(2) // neither is a majority
+		nodes, stopper := s.fixedPeers(2) // neither is a majority
 		n, g := nodes[0], outdated(t, nodes, 1)[0]
 		key := ownedBy(nodes[1], "rows", 1)[0]
-		s.delayRequestsTo(nodes[1], time.Hour)
+		stopper.stop()
 		if err := g.Remove(cancelledAfter(time.Second), key); err == nil {
 			t.Fatal("Remove has succeeded without the key's owner")
 		}
@@ -202,7 +202,7 @@ func TestProblemsListPendingInvalidations(t *testing.T) {
 		wantListed(t, n, want)
 		time.Sleep(2 * time.Minute)
 		wantListed(t, n, want)
-		s.delayRequestsTo(nodes[1], 0)
+		stopper.resume()
 		time.Sleep(20 * time.Second)
 		wantNotListed(t, n, want.Kind)
 	})

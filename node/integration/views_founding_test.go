@@ -103,6 +103,23 @@ func TestMembersThatAreNoSeedsDoNotFound(t *testing.T) {
 	})
 }
 
+func TestMembersThatListOnlyEachOtherFoundTogether(t *testing.T) {
+	onSite(t, func(t *testing.T, c *site) {
+		all := []*resident{c.start(1, withSeeds(2, 3)), c.start(2, withSeeds(1, 3))}
+		time.Sleep(10 * time.Second)
+		c.wantNoQuorum(all...)
+		c.wantCluster(3*time.Second, append(all, c.start(3, withSeeds(1, 2)))...)
+	})
+}
+
+func TestNodetestStartsMembersThatHaveSeedsOrLackTheirQuorum(t *testing.T) {
+	for _, edit := range []func(*node.Config){withSeeds(7), withMinMembers(3)} {
+		simulate(t, func(_ *testing.T, s simulation) {
+			s.start(2, func(_ int, cfg *node.Config) { edit(cfg) })
+		})
+	}
+}
+
 func TestWriteSucceedsAsSoonAsAMemberIsReady(t *testing.T) {
 	onSite(t, func(t *testing.T, c *site) {
 		began := time.Now()

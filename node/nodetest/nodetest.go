@@ -40,12 +40,14 @@ func Start(t testing.TB, n int, edit ...func(i int, cfg *node.Config)) []*node.N
 	}
 	shared := auditUntilCleanup(t)
 	var nodes []*node.Node
+	awaitsSeeds := false // the first node founds no cluster before a Join
 	for i := range n {
 		cfg := node.Config{Listen: "127.0.0.1:0", Gossip: "127.0.0.1:0"}
 		audit.Use(&cfg, shared)
 		for _, f := range edit {
 			f(i, &cfg)
 		}
+		awaitsSeeds = awaitsSeeds || (i == 0 && len(cfg.Seeds) > 0)
 		started, err := node.New(cfg)
 		if err != nil {
 			t.Fatalf("nodetest: failed to start member %d of %d: %v", i+1, n, err)
@@ -57,9 +59,16 @@ func Start(t testing.TB, n int, edit ...func(i int, cfg *node.Config)) []*node.N
 		})
 		nodes = append(nodes, started)
 	}
+	joiners := nodes[1:]
+	if awaitsSeeds {
+		if n == 1 { // the test joins it to a cluster
+			return nodes
+		}
+		joiners = nodes
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), agreeWithin)
 	defer cancel()
-	for _, other := range nodes[1:] {
+	for _, other := range joiners {
 		if err := other.Join(ctx, nodes[0].Self().GossipAddr); err != nil {
 			t.Logf("nodetest: %s failed to join and is retrying: %v", other.Self().Name, err)
 		}

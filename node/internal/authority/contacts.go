@@ -150,7 +150,7 @@ func (n *Node) findEvidenceLocked(now view.Time) {
 		return
 	}
 	isSelf := func(s membership.Seed) bool { return s.IsSelf }
-	isSilent := func(s membership.Seed) bool { return !s.IsSelf && !n.machine.Answers(s.HTTPAddr) }
+	isSilent := func(s membership.Seed) bool { return !s.IsSelf && !n.answersLocked(s.HTTPAddr) }
 	if !slices.ContainsFunc(seeds.All, isSelf) || slices.ContainsFunc(seeds.All, isSilent) {
 		return
 	}

@@ -241,11 +241,18 @@ func (n *Node) Status() Status {
 	for _, seed := range n.contacts.seeds.All {
 		s.IsSeed = s.IsSeed || seed.IsSelf
 		s.HasUnresolvedSeed = s.HasUnresolvedSeed || seed.Addr == ""
-		if !seed.IsSelf && !n.machine.Answers(seed.HTTPAddr) {
+		if !seed.IsSelf && !n.answersLocked(seed.HTTPAddr) {
 			s.SilentSeeds = append(s.SilentSeeds, cmp.Or(seed.Addr, "a seed that is invalid or does not resolve"))
 		}
 	}
 	return s
+}
+
+// answersLocked reports whether a process at an address answers greetings, or needs none because it
+// waits for a founding with this one.
+func (n *Node) answersLocked(addr string) bool {
+	isAt := func(m view.Member) bool { return m.Addr == addr }
+	return n.machine.Answers(addr) || (!n.machine.IsFounded() && slices.ContainsFunc(n.machine.History().Last().Members, isAt))
 }
 
 // Err returns why the member has no lease, for an error of a call.
@@ -266,7 +273,7 @@ func (n *Node) Err() error {
 	case len(s.SilentSeeds) > 0 && !s.HadLease:
 		return fmt.Errorf("no cluster is founded yet, and %d of %d seeds do not answer: %s", len(s.SilentSeeds), s.Seeds, abridge(s.SilentSeeds))
 	case s.Seeds > 0 && !s.IsSeed && !s.HadLease:
-		return errors.New("no seed has admitted this member to a cluster yet")
+		return errors.New("this member is not among its seeds, and none of them has admitted it to a cluster yet")
 	}
 	return errors.New("the members have not agreed on a view with this one")
 }
