@@ -204,3 +204,17 @@ func TestMemberWithFrozenClockReadsOwnWrite(t *testing.T) {
 		s.want(0, "loaded", key, "1")
 	})
 }
+
+// A value that is loaded within OriginLag is not handed off, and no later write would reach it.
+func TestAFormerOwnerDropsWhatItHasLoadedWithinTheLag(t *testing.T) {
+	cfg := node.GroupConfig{OriginLag: time.Minute}
+	play(t, 1, cfg, func(s *script) {
+		s.must(s.group(0, "loaded").Remove(s.t.Context(), s.keys...))
+		s.want(0, "loaded", s.keys, "1")
+		s.add(launch{name: "n1", ip: ipOf(1)}, cfg)
+		s.agree(time.Minute)
+		moved := s.ownedBy(1)[:1]
+		s.must(s.group(1, "loaded").Set(s.t.Context(), moved[0], node.Value{Data: []byte("set")}))
+		s.want(0, "loaded", moved, "set")
+	})
+}

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
@@ -246,7 +247,7 @@ func (t *transfer) keep(id entryID, isLeft bool) {
 // drop drops an entry of a key that has moved, unless the key may have come back.
 func (t *transfer) drop(hash uint64, key string, version uint64) {
 	t.rebalancer.Store.KeyState.DropIf(hash, key, func(e lru.Entry) bool {
-		return e.Kind == lru.Owned && e.Version == version && !t.rebalancer.Store.Members.View().Holds(hash)
+		return !nearcache.IsCopy(&e) && e.Version == version && !t.rebalancer.Store.Members.View().Holds(hash)
 	})
 }
 
