@@ -51,14 +51,16 @@ func (k *key) writesWithin(from, until time.Duration) (count int) {
 // whyUnknown returns why a write and a Get may have been in different clusters. Once those have
 // merged, the write is known if it is an invalidation, and a member that knew of it has survived.
 func (s *simulation) whyUnknown(w *state, c call, hasOrigin bool) excuse {
+	s.observe()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	const merge = "a merge keeps the winner's values"
 	reader, writer := &c.at.observed, &w.by.observed
 	switch {
-	case c.at != w.by && reader.wasAlone(c.began):
+	case c.at == w.by && reader.isLone && reader.aloneUntil == ongoing:
+	case reader.wasAlone(c.began):
 		return seedless
-	case !writer.wasAlone(w.told), c.at == w.by && reader.wasAlone(c.ended):
+	case !writer.wasAlone(w.told):
 	case c.began <= writer.mergedAt:
 		return seedless
 	case !hasOrigin:
