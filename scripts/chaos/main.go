@@ -46,15 +46,15 @@ checks, each as its measured value and its limit:
     last acknowledged write nor a later unacknowledged one.
   - "Hit ratio recovery" is the time from the last pause, or the purge, until the hit ratio stays at 99 % in each
     second. "Later loads" count from 1 s after the last pause.
-  - "Write recovery" is the time from kill -9 until every other member has acknowledged a write of a key that the dead
-    member owned.
+  - "Key recovery" is the time from a kill -9, a pause or a partition until each member that is left has acknowledged a
+    write of a key that the failed member owned, and has returned that value.
   - "Non-linearizable keys" are found by the checker Porcupine. With replicas, a Get that overlaps writes may return any
     value that the key had during them. A call without a response, or with a server error, is applied at most once. The
     calls around the first three violations are printed. A check that takes over a minute fails.
   - "Sessions lost" in autoscale were missed by a Get, went back to an older value, or were replaced by an Add. If
-    timers were late and a running member was declared dead, they and the non-linearizable keys are blamed on the
+    timers were late and a running member was excluded, they and the non-linearizable keys are blamed on the
     machine: with one replica, that is like a crash.
-  - "Ring convergence" is the time until all members reported the same member list and the same hash ring.
+  - "Ring convergence" is the time until all members had a lease, the same members and the same hash ring.
 
 scripts/proof.sh shows that scenarios fail if the mechanism that they test is switched off.
 
@@ -129,7 +129,7 @@ func newRootCommand() *cobra.Command {
 	flags := cmd.Flags()
 	flags.BoolVar(&o.list, "list", false, "list the scenarios and their requirements")
 	flags.StringVar(&o.Binary, "binary", "bin/p2pcache", "`FILE` of the p2pcache binary, or of another program with the same flags")
-	flags.BoolVar(&o.ReadOnly, "read-only", false, "that program takes no writes, so kill9 does not wait until they work again")
+	flags.BoolVar(&o.ReadOnly, "read-only", false, "that program takes no writes, so no scenario waits until they work again")
 	flags.IntVar(&o.Nodes, "nodes", 0, "number of members (default: the scenario's own)")
 	flags.DurationVar(&o.Duration, "duration", 0, "how long the load runs after the fault (default: the scenario's own)")
 	flags.DurationVar(&o.Steady, "steady", 0, "how long the load runs before the fault (default: the scenario's own)")

@@ -157,9 +157,7 @@ func (c *Cluster) seeds(n *Node) []string {
 	}
 	var addrs []string
 	for _, other := range c.Nodes() {
-		if other != n {
-			addrs = append(addrs, other.GossipAddr())
-		}
+		addrs = append(addrs, other.GossipAddr())
 	}
 	return addrs
 }

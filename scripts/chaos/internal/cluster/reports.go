@@ -60,6 +60,12 @@ type ring struct {
 		Weight     int    `json:"weight"`
 		Draining   bool   `json:"draining"` // and so not on the ring
 	} `json:"members"`
+
+	// View is nil if the program has no views: see the flag --binary.
+	View *struct {
+		Members  []string `json:"members"`
+		HasLease bool     `json:"has_lease"`
+	} `json:"view"`
 }
 
 func (n *Node) ring(ctx context.Context) (r ring, err error) {
@@ -70,8 +76,8 @@ func (n *Node) ring(ctx context.Context) (r ring, err error) {
 	return r, err
 }
 
-// Agree waits until all nodes that are up have the same ring, and know exactly each other, by the
-// right addresses.
+// Agree waits until all nodes that are up have a lease and the same ring, and know exactly each
+// other, by the right addresses.
 func (c *Cluster) Agree(ctx context.Context) error {
 	for {
 		err := c.disagreement(ctx)
@@ -96,6 +102,10 @@ func (c *Cluster) disagreement(ctx context.Context) error {
 			return fmt.Errorf("%s: %w", n.Name, err)
 		case len(r.Members) != len(up):
 			return fmt.Errorf("%s knows %d members, want %d", n.Name, len(r.Members), len(up))
+		case r.View != nil && !r.View.HasLease:
+			return fmt.Errorf("%s has no lease", n.Name)
+		case r.View != nil && len(r.View.Members) != len(up):
+			return fmt.Errorf("the view of %s has %d members, want %d", n.Name, len(r.View.Members), len(up))
 		case i > 0 && r.Hash != hash:
 			return fmt.Errorf("%s and %s have different rings", n.Name, up[0].Name)
 		}

@@ -89,7 +89,6 @@ type Load struct {
 
 	asked     []atomic.Bool // by key, since ResetAsked
 	removed   []atomic.Bool // by key: whether Rewrite may have left it without a value
-	confirms  atomic.Bool   // whether a confirmed write holds on all nodes
 	excused   atomic.Int64  // Unix time in ns; Gets that began earlier may fail
 	slowAfter atomic.Int64  // ns after which "not found" is excused; 0 if it never is
 	skipped   atomic.Int64  // Gets
@@ -106,17 +105,11 @@ type Load struct {
 // New returns a load that sends nothing yet.
 func New(cfg Config) *Load {
 	transport := &http.Transport{MaxIdleConnsPerHost: maxIdleConns, DisableCompression: true, IdleConnTimeout: time.Minute, TLSClientConfig: cfg.TLS}
-	l := &Load{
+	return &Load{
 		cfg: cfg, client: &http.Client{Transport: transport}, asked: make([]atomic.Bool, cfg.Oracle.Keys()), slots: make(chan struct{}, maxInFlight),
 		removed: make([]atomic.Bool, cfg.Oracle.Keys()),
 	}
-	l.confirms.Store(true)
-	return l
 }
-
-// SetConfirms says whether a write that the cluster confirms holds on all nodes, as it does at
-// first. During a partition it need not: nodes on the other side are no members.
-func (l *Load) SetConfirms(yes bool) { l.confirms.Store(yes) }
 
 // SetOriginUp says whether the origin is up, as it is at first. While it is down, failed Gets are
 // no errors.

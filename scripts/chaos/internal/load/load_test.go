@@ -120,15 +120,6 @@ func TestStaleValuesAfterConfirmedWritesAreWrong(t *testing.T) {
 	}
 }
 
-func TestStaleValuesAreValidWhileConfirmationsDoNotCount(t *testing.T) {
-	r := newRig(t)
-	r.store.stale.Store(true)
-	r.SetConfirms(false)
-	if s := r.churn(t); s.Wrong != 0 {
-		t.Errorf("%+v", s)
-	}
-}
-
 func TestFailuresAreErrorsUnlessTheOriginIsDown(t *testing.T) {
 	r := newRig(t)
 	r.store.broken.Store(true)

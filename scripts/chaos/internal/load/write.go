@@ -97,7 +97,6 @@ func IsNoQuorum(err error) bool { return err != nil && strings.Contains(err.Erro
 func (l *Load) tryChange(to Target, key int, set bool) error {
 	ctx, cancel := context.WithTimeout(to.Alive, writeTimeout)
 	defer cancel()
-	confirms := l.confirms.Load()
 	version := l.cfg.Oracle.Write(key)
 	method, body := http.MethodDelete, []byte(nil)
 	if set {
@@ -106,9 +105,7 @@ func (l *Load) tryChange(to Target, key int, set bool) error {
 	if _, err := l.do(ctx, method, to, key, body); err != nil {
 		return fmt.Errorf("%s of key %s: %w", method, oracle.Key(key), err)
 	}
-	if confirms && l.confirms.Load() {
-		l.cfg.Oracle.Confirm(key, version)
-	}
+	l.cfg.Oracle.Confirm(key, version)
 	return nil
 }
 

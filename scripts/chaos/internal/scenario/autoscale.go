@@ -97,8 +97,7 @@ func scaleOutAndIn(r *Run) error {
 	)
 }
 
-// addNodes adds nodes whose seeds are the present ones, and does not start them. Nodes that found
-// only each other would be a side of a partition.
+// addNodes adds nodes whose seeds are the present ones, and does not start them.
 func (r *Run) addNodes(count int) (added []*cluster.Node) {
 	var seeds []string
 	for _, n := range r.cluster.Nodes() {
@@ -185,7 +184,7 @@ func (s *scaling) terminateAdded() error {
 func (s *scaling) checkExits() {
 	s.none("nonzero exit codes", s.failedExits)
 	s.note("longest shutdown (s)", s.longestExit.Seconds())
-	s.result.FalseDeaths = logged(s.cluster.Nodes(), memberDied)
+	s.result.FalseDeaths = logged(s.cluster.Nodes(), memberExcluded)
 	s.note("false failure detections", float64(s.result.FalseDeaths))
 }
 

@@ -3,8 +3,10 @@
 package scenario
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"time"
 
@@ -25,8 +27,9 @@ const (
 	moveLimit = 2 * time.Second
 	// blackoutLoads is the limit of concurrent loads on each node in the scenario "blackout".
 	blackoutLoads = 16
-	// writeLimit is the time after a crash within which the dead node's keys can be written again.
-	writeLimit = 2 * time.Second
+	// The keys of a member must work again within killedLimit of its death, and within silentLimit
+	// if it only stops answering.
+	killedLimit, silentLimit = 3 * time.Second, 5 * time.Second
 	// writeRetry is the time between a write that failed and the next attempt.
 	writeRetry = 50 * time.Millisecond
 	// writeGiveUp is the time after a crash from which on there is no further attempt.
@@ -37,8 +40,8 @@ const (
 func crashes() []Scenario {
 	return slices.Concat(
 		[]Scenario{
-			{Name: "kill9", About: "kill -9 of one member: no failed Gets; at most 1.05 loads per key that it owned and that was requested; writes of its keys work again within 2s; the ring converges within 10s", run: kill},
-			{Name: "kill9-replicas", About: "kill -9 of one member, with replicas=2: no failed Gets; at most 0.01 loads per key", replicas: 2, run: kill},
+			{Name: "kill9", About: "kill -9 of one member: no failed Gets; at most 1.05 loads per key that it owned and that was requested; its keys work again within 3s; the ring converges within 10s", run: kill},
+			{Name: "kill9-replicas", About: "kill -9 of one member, with replicas=2: no failed Gets; its keys work again within 3s; at most 0.01 loads per key", replicas: 2, run: kill},
 			{Name: "kills-in-turn", About: "with replicas=2, each member is killed in turn during writes, with p2pcache members --wait before each kill; every other one is restarted at once, and the others after the next wait: no failed Gets; no value without an origin lost",
 				nodes: 4, replicas: 2, noOrigin: true, keys: 1000, size: 8 << 10, writes: 20, run: killInTurn},
 		},
@@ -46,7 +49,7 @@ func crashes() []Scenario {
 		[]Scenario{
 			{Name: "blackout", About: "all members are killed, and started at once in any order: one cluster within 15s; no failed Gets; concurrent loads of the origin within their limit",
 				options: fmt.Sprintf(",max-loads=%d", blackoutLoads), run: blackout},
-			{Name: "seed", About: "the only seed of a member is dead: the member serves standalone within 1s, and joins within one retry of the seed's return",
+			{Name: "seed", About: "the only seed of a member is dead: the member reads through within 1s, and joins within one retry of the seed's return",
 				nodes: 3, run: deadSeed},
 			{Name: "restart", About: "a killed member comes back, 50 times with its name at a new address and 50 times with a new name at its address: no failed Gets; the member list is correct within 2s",
 				rounds: 50, run: restartElsewhere},
@@ -60,26 +63,17 @@ func kill(r *Run) error {
 	if err != nil {
 		return err
 	}
-	// A write of a counted key would save its load.
-	cold, err := r.ownedAmong(r.coldKey(0), coldKeys, victim)
+	cold, err := r.coldKeysOf(victim)
 	if err != nil {
 		return err
 	}
 	r.fault("kill -9 %s", victim.Name)
 	victim.Kill()
-	var writable time.Duration
-	var writes errgroup.Group
-	if !r.ReadOnly {
-		writes.Go(func() (err error) {
-			writable, err = r.awaitWrites(cold)
-			return err
-		})
-	}
-	if err := errors.Join(r.settle(10*time.Second), writes.Wait()); err != nil {
+	if err := r.checkKeysWork(r.cluster.Up(), cold, r.faultAt, killedLimit); err != nil {
 		return err
 	}
-	if !r.ReadOnly {
-		r.within("write recovery", writable, writeLimit)
+	if err := r.settle(10*time.Second - (r.timeline.Now() - r.faultAt)); err != nil {
+		return err
 	}
 	limit := 1.05
 	if r.scenario.replicas > 1 {
@@ -119,23 +113,43 @@ func killInTurn(r *Run) error {
 	return nil
 }
 
-// awaitWrites sets one of some keys through each node that is up, until that node confirms it. It
-// returns the time from the fault until the last node did.
-func (r *Run) awaitWrites(keys []int) (time.Duration, error) {
-	if len(keys) == 0 {
-		return 0, errors.New("the member owns no key that can be written")
+// coldKeysOf returns the cold keys that some nodes own. A write of a counted key would save its load.
+func (r *Run) coldKeysOf(nodes ...*cluster.Node) ([]int, error) {
+	return r.ownedAmong(r.coldKey(0), coldKeys, nodes...)
+}
+
+// checkKeysWork sets one of some keys through each of some nodes, until that node confirms it, and
+// reads it back. It checks the time from failedAt until the last node has done so.
+func (r *Run) checkKeysWork(nodes []*cluster.Node, keys []int, failedAt, limit time.Duration) error {
+	if r.ReadOnly {
+		return nil
 	}
-	nodes := r.cluster.Up()
+	if len(keys) < len(nodes) {
+		return errors.New("the member owns too few keys that can be written")
+	}
 	err := r.parallel(len(nodes), len(nodes), func(i int) error {
-		url := nodes[i].GroupURL(group) + oracle.Key(keys[i%len(keys)])
+		url := nodes[i].GroupURL(group) + oracle.Key(keys[i])
 		for ; ; r.sleep(writeRetry) {
-			err := r.put(url, []byte("no Get asks for this"))
-			if err == nil || r.ctx.Err() != nil || r.timeline.Now() > r.faultAt+writeGiveUp {
+			err := r.putAndGet(url, []byte("the origin does not have this"))
+			if err == nil || r.ctx.Err() != nil || r.timeline.Now() > failedAt+writeGiveUp {
 				return err
 			}
 		}
 	})
-	return r.timeline.Now() - r.faultAt, err
+	r.within("key recovery", r.timeline.Now()-failedAt, limit)
+	return err
+}
+
+// putAndGet sets a value, and returns an error unless a Get then returns it.
+func (r *Run) putAndGet(url string, value []byte) error {
+	if err := r.put(url, value); err != nil {
+		return err
+	}
+	status, text, err := r.request(http.MethodGet, url, nil, nil)
+	if err == nil && !bytes.Equal(text, value) {
+		err = fmt.Errorf("GET %s after a PUT: status %d: %.60s", url, status, text)
+	}
+	return err
 }
 
 // stops returns the scenarios that stop a node for a while.
@@ -143,20 +157,28 @@ func stops(pause time.Duration) []Scenario {
 	run := func(r *Run) error { return stop(r, pause) }
 	name := fmt.Sprintf("stop%.0f", pause.Seconds())
 	return []Scenario{
-		{Name: name, About: fmt.Sprintf("SIGSTOP of one member for %v: no failed Gets; p99 at most the peer timeout and 2 × the baseline; all keys served afterwards", pause), run: run},
-		{Name: name + "-replicas", About: fmt.Sprintf("SIGSTOP of one member for %v, with replicas=2: no failed Gets; p99 at most 3 × the baseline", pause), replicas: 2, steady: longSteady, run: run},
+		{Name: name, About: fmt.Sprintf("SIGSTOP of one member for %v: no failed Gets; its keys work again within 5s; p99 at most the peer timeout and 2 × the baseline; all keys served afterwards", pause), run: run},
+		{Name: name + "-replicas", About: fmt.Sprintf("SIGSTOP of one member for %v, with replicas=2: no failed Gets; its keys work again within 5s; p99 at most 3 × the baseline", pause), replicas: 2, steady: longSteady, run: run},
 	}
 }
 
 func stop(r *Run, pause time.Duration) error {
 	victim := r.randomNode()
+	cold, err := r.coldKeysOf(victim)
+	if err != nil {
+		return err
+	}
 	r.fault("SIGSTOP %s for %v", victim.Name, pause)
 	victim.Stop()
-	began := r.timeline.Now()
+	began, others := r.timeline.Now(), r.cluster.Up()
+	var writes errgroup.Group
+	writes.Go(func() error { return r.checkKeysWork(others, cold, began, silentLimit) })
 	r.sleep(pause)
-	stopped := r.timeline.Summary(began, r.timeline.Now())
-	r.fault("SIGCONT %s", victim.Name)
+	ended := r.timeline.Event("SIGCONT %s", victim.Name)
 	victim.Continue()
+	if err := writes.Wait(); err != nil {
+		return err
+	}
 	if err := r.settle(15 * time.Second); err != nil {
 		return err
 	}
@@ -164,7 +186,7 @@ func stop(r *Run, pause time.Duration) error {
 	if r.scenario.replicas > 1 {
 		limit = 3 * r.result.Steady.P99
 	}
-	r.within("p99 while paused", stopped.P99, limit)
+	r.within("p99 while paused", r.timeline.Summary(began, ended).P99, limit)
 	r.allServed()
 	return nil
 }
@@ -198,9 +220,9 @@ func deadSeed(r *Run) error {
 		return err
 	}
 	if err := r.load.Get(r.ctx, r.target(newcomer), r.coldKey(0)); err != nil {
-		return fmt.Errorf("serving standalone: %w", err)
+		return fmt.Errorf("reading through: %w", err)
 	}
-	r.within("time to serve standalone", time.Since(began), time.Second)
+	r.within("time to read through", time.Since(began), time.Second)
 	r.sleep(r.Duration / 2)
 	r.fault("start the seed")
 	if err := r.start(seed); err != nil {

@@ -14,9 +14,6 @@ import (
 )
 
 const (
-	// partitionTTL is the TTL of values that are written during a partition. It limits how long the
-	// other side returns a stale value.
-	partitionTTL = 10 * time.Second
 	// readdressLimit is the time within which a node must notice that it has lost its address.
 	readdressLimit = 15 * time.Second
 	// noUDPLimit is the time within which nodes must find each other without UDP.
@@ -34,10 +31,10 @@ func listenOnAll(advertise string) []string {
 // networkFaults returns the scenarios that break the network between the nodes.
 func networkFaults() []Scenario {
 	all := []Scenario{
-		{Name: "partition10", About: "3 members are cut off from 2 for 10s: no failed Gets; at most 2 loads per key; the ring converges within 15s of the end; no stale value past its TTL",
-			machines: true, writes: 20, ttl: partitionTTL, run: func(r *Run) error { return partition(r, 10*time.Second) }},
+		{Name: "partition10", About: "3 members are cut off from 2 for 10s, during writes: no failed Gets; no stale read; the majority writes the minority's keys within 5s; the ring converges within 15s of the end; from then on at most 1.05 loads per key",
+			machines: true, writes: 20, run: func(r *Run) error { return partition(r, 10*time.Second) }},
 		{Name: "partition60", About: "3 members are cut off from 2 for 60s, with the requirements of partition10",
-			machines: true, writes: 20, ttl: partitionTTL, run: func(r *Run) error { return partition(r, 60*time.Second) }},
+			machines: true, writes: 20, run: func(r *Run) error { return partition(r, 60*time.Second) }},
 		{Name: "oneway", About: "packets from one member to another are dropped for 20s: no failed Gets; no member leaves", machines: true, run: oneWay},
 		{Name: "gossip5", About: "5% of the gossip packets are dropped for 30s: no failed Gets; no member leaves",
 			machines: true, run: func(r *Run) error { return gossipLoss(r, 5) }},
@@ -62,16 +59,24 @@ func networkFaults() []Scenario {
 	return all
 }
 
+// partition has no limit of the loads while it lasts, because the minority reads through.
 func partition(r *Run, length time.Duration) error {
 	nodes := r.shuffledNodes()
 	minority := nodes[:len(nodes)*2/5]
 	majority := nodes[len(minority):]
-	r.load.SetConfirms(false)
+	cold, err := r.coldKeysOf(minority...)
+	if err != nil {
+		return err
+	}
 	r.fault("%s cut off for %v", names(minority), length)
 	if err := eachLink(minority, majority, r.net.Cut); err != nil {
 		return err
 	}
-	r.sleep(length)
+	cutAt := r.timeline.Now()
+	if err := r.checkKeysWork(majority, cold, cutAt, silentLimit); err != nil {
+		return err
+	}
+	r.sleepUntil(cutAt + length)
 	r.fault("end of the partition")
 	if err := eachLink(minority, majority, r.net.Mend); err != nil {
 		return err
@@ -79,9 +84,10 @@ func partition(r *Run, length time.Duration) error {
 	if err := r.agree(15 * time.Second); err != nil {
 		return err
 	}
-	r.load.SetConfirms(true)
+	r.note("loads until the ring converged", float64(r.allLoads()))
+	r.origin.ResetLoads()
 	r.runLoad()
-	r.checkLoadsPerLoadedKey(2)
+	r.checkLoadsPerLoadedKey(1.05)
 	return nil
 }
 
@@ -96,7 +102,7 @@ func eachLink(some, others []*cluster.Node, do func(from, to int) error) error {
 	return errors.Join(errs...)
 }
 
-// checkLoadsPerLoadedKey ignores keys that were not loaded since the fault.
+// checkLoadsPerLoadedKey ignores keys that were not loaded.
 func (r *Run) checkLoadsPerLoadedKey(limit float64) {
 	loaded := 0
 	for key := range r.Keys {

@@ -26,10 +26,10 @@ const (
 func quorums() []Scenario {
 	return []Scenario{{
 		Name: "quorum",
-		About: "2 of 5 members with --min-members 3 are cut off, and then 2 in one direction, while all are read and written: " +
+		About: "2 of 5 members are cut off, and then 2 in one direction, while all are read and written: " +
 			"no failed Gets; no stale read; after 10s the majority writes and loads a key once, and the minority rejects writes and caches nothing",
 		machines: true, writes: 40, written: 100, share: 50, after: 3 * time.Second, run: loseQuorum,
-		prepare: requireMajority, flags: []string{"--min-members=3"},
+		prepare: requireMajority,
 	}}
 }
 
@@ -40,7 +40,6 @@ func requireMajority(r *Run) error {
 	return nil
 }
 
-// loseQuorum never tells the load of a partition, so each confirmed write must hold on all nodes.
 func loseQuorum(r *Run) error {
 	if err := r.cutOffMinority("both ways", 0, eachLink); err != nil {
 		return err

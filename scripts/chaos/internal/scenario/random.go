@@ -23,8 +23,8 @@ const (
 
 	// minHealthy is the number of nodes that have no fault at any time.
 	minHealthy = 2
-	// rejoinTime is the time that the two sides of a cut get to find each other.
-	rejoinTime = 8 * time.Second
+	// randomTTL is the TTL of written values, which also limits staleness after a rejected write.
+	randomTTL = 10 * time.Second
 	// idleTime is how long there are no faults before the growth of a node is measured.
 	idleTime = 10 * time.Second
 )
@@ -32,7 +32,7 @@ const (
 func randomFaults() []Scenario {
 	return []Scenario{
 		{Name: "random", About: "random kills, stops, joins, drains, cuts and faults of the origin, which overlap, for --duration: no failed Gets while the origin is up; no wrong value; all keys served in the end; no member leaks memory, goroutines or file descriptors",
-			machines: true, writes: 40, share: 25, ttl: partitionTTL, maxStop: maxFault, after: time.Minute, run: random},
+			machines: true, writes: 40, share: 25, ttl: randomTTL, maxStop: maxFault, after: time.Minute, run: random},
 	}
 }
 
@@ -71,7 +71,6 @@ func random(r *Run) error {
 	if err := r.agree(15 * time.Second); err != nil {
 		return err
 	}
-	r.load.SetConfirms(true)
 	r.sleep(idleTime)
 	r.checkGrowth()
 	r.allServed()
@@ -86,9 +85,8 @@ type mixture struct {
 	faults errgroup.Group
 	count  int // of faults so far
 
-	mu     sync.Mutex      // guards the fields below
+	mu     sync.Mutex      // guards faulty
 	faulty map[string]bool // names of nodes, or "origin"
-	cuts   int             // now
 }
 
 // begin starts a fault in the background, unless it is not possible now.
@@ -170,23 +168,11 @@ func (m *mixture) nodeFault(n *cluster.Node, f plannedFault) error {
 	return m.start(n)
 }
 
-// cut cuts some links for a while. Confirmed writes do not count until both sides know each other
-// again.
+// cut cuts some links for a while.
 func (m *mixture) cut(length time.Duration, links func(do func(from, to int) error) error) error {
-	m.addCuts(1)
-	defer m.addCuts(-1)
 	err := links(m.net.Cut)
 	m.sleep(length)
-	err = errors.Join(err, links(m.net.Mend))
-	m.sleep(rejoinTime)
-	return err
-}
-
-func (m *mixture) addCuts(n int) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.cuts += n
-	m.load.SetConfirms(m.cuts == 0)
+	return errors.Join(err, links(m.net.Mend))
 }
 
 // originFault starts a fault of the origin, and ends it.

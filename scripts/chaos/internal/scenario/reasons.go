@@ -20,6 +20,7 @@ var meanings = []struct{ term, text string }{
 	{"concurrent loads", "the origin got too many requests at the same time"},
 	{"loads", "the origin got more requests than it should"},
 	{"p99", "the 99th percentile of the latency was too high"},
+	{"key recovery", "the keys of a failed member took too long to work again"},
 	{"ring convergence", "the members took too long to agree on who is in the cluster"},
 	{"ring changes", "members joined or left the hash ring although none should have"},
 	{"hit ratio recovery", "the cache took too long to become warm again"},

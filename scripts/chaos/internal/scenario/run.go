@@ -149,11 +149,7 @@ func (r *Run) setUp() error {
 			return err
 		}
 	}
-	nodes := r.cluster.Nodes()
-	if err := r.start(nodes[0]); err != nil {
-		return err
-	}
-	if err := r.start(nodes[1:]...); err != nil {
+	if err := r.start(r.cluster.Nodes()...); err != nil { // together, because most seeds must answer
 		return err
 	}
 	if !r.scenario.aliases {

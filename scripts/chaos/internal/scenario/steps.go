@@ -32,8 +32,8 @@ const (
 	logTimeout = 10 * time.Second
 	// ringChanged is in the line that a node logs after its ring has changed.
 	ringChanged = "ring changed"
-	// memberDied is in the line that a node logs after gossip has taken another one for dead.
-	memberDied = "member died"
+	// memberExcluded is in the line that a node logs after another one was taken for failed.
+	memberExcluded = "excluded a failed member"
 )
 
 // watchNodes records what the nodes report until the run ends.
