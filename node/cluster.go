@@ -62,7 +62,8 @@ var ErrSeedSpeaksHTTP = membership.ErrSpeaksHTTP
 //
 // After success, and after any other error, the node keeps trying the seeds in the background until
 // it is closed. It therefore finds a seed that starts later, and the cluster merges again after a
-// network partition. Meanwhile, [Node.Ready] and [Stats.Problems] say why the node has not joined.
+// network partition. Meanwhile, the node reads through unless it is in a cluster already, and
+// [Stats.Problems] says why it has not joined. See [Config.Seeds] for a cluster's first start.
 //
 // If a live member already has this node's name, Join returns a [*NameTakenError]. The node then
 // serves through the other members, and owns no keys until that member is gone.

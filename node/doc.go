@@ -1,11 +1,12 @@
 // Package node is a distributed read-through cache that runs inside your Go processes, with no
-// cache server and no coordinator.
+// cache server and no external coordinator.
 //
-// The processes, called members, discover each other by SWIM gossip, and use consistent hashing to
-// give each key one owner. On a miss, the owner loads the key from the origin, such as a database.
-// Concurrent callers on all members share that load (singleflight), which prevents cache stampedes.
-// Other members keep the keys that they read in a coherent near cache: most reads never leave the
-// process, and a write revokes the near-cache copies before it returns.
+// The processes, called members, discover each other by SWIM gossip. A majority agrees on each change
+// of members, and consistent hashing gives each key one owner. On a miss, the owner loads the key
+// from the origin, such as a database. Concurrent callers on all members share that load
+// (singleflight), which prevents cache stampedes. Other members keep the keys that they read in a
+// coherent near cache: most reads never leave the process, and a write revokes the near-cache copies
+// before it returns.
 //
 // # The names that a program needs
 //
@@ -57,9 +58,9 @@
 //		Load:     loadUser,
 //	})
 //
-// Groups with the same name on different members form one cache. If no seed is up yet, the node
-// serves on its own and keeps trying in the background, so call [Node.Ready] in your readiness
-// probe. [New] and [Node.Join] are the two steps of [Start].
+// Groups with the same name on different members form one cache. Until most seeds are up, the node
+// reads through and keeps trying in the background. Call [Node.Ready] in your readiness probe. [New]
+// and [Node.Join] are the two steps of [Start].
 //
 // The zero [Config] is a standalone node that opens no port. Where gossip is blocked,
 // [Node.SetPeers] sets a static member list. A process can also use the cache without being a
@@ -79,8 +80,8 @@
 //	}
 //
 // [Group.Get] returns the value from local memory if it can, and otherwise asks the key's owner,
-// which calls the Loader on a miss. If the owner does not respond, Get asks the next member on the
-// ring, and finally loads the key itself.
+// which calls the Loader on a miss. If the owner does not respond, Get asks a replica, waits
+// briefly for the next owner, and finally loads the key itself, without caching it.
 //
 //	v, err := users.Get(ctx, "42")
 //
@@ -124,13 +125,12 @@
 //
 // The owner of a key serializes its writes. A write that returns nil was applied exactly once, and
 // a failed write at most once, except that a retried invalidation may be applied repeatedly. Once
-// a write has returned nil, no later Get returns an older value on any member that can reach the
-// key's owner.
+// a write has returned nil, no later Get returns an older value on any member, even in a partition,
+// a pause or a crash.
 //
 // While all members are responsive, the calls on a key are linearizable, including reads from the
 // near cache. However, Gets that overlap a write may see the old and the new value in any order if
-// the origin has changed, or if [GroupConfig.Replicas] is above 1. The same applies with a static
-// member list.
+// the origin has changed, or if [GroupConfig.Replicas] is above 1.
 //
 // If a member with a near-cache copy does not respond, a write waits until that copy's lease
 // expires: half a second with the default gossip profile.
@@ -139,13 +139,15 @@
 //
 // If a member crashes, Gets on the others continue, and reload its keys from the origin. With
 // Replicas of 2 or more, a replica serves them instead. Values that have neither an origin nor a
-// replica are lost. Writes that needed the member wait for the next owner, or fail with an
-// [*UnreachableError].
+// replica are lost. Writes that needed the member wait until the others have excluded it and its
+// lease has ended, which takes a few seconds, or fail with an [*UnreachableError].
 //
-// By default, both sides of a network partition keep serving reads and accepting writes (split
-// brain), so reads can be stale until it heals. [Config.MinMembers] prevents that with a quorum. A
-// member that was partitioned or paused then drops the keys that were written in the meantime, and
-// normally keeps the rest. The [guarantees] page lists each guarantee with its exceptions.
+// A member serves from memory only under a lease from a majority of its cluster. Without one, as on
+// the smaller side of a network partition, its Gets call the Loader and cache nothing. Writes, and
+// Gets in a group without an origin, fail with [ErrNoQuorum]. Survivors go on without a majority if
+// they have evidence that the others are dead, or after [Node.ForgetLost]. A host that vanishes
+// leaves no evidence, so run three members or more. [Config.MinMembers] changes the quorum. The
+// [guarantees] page lists each guarantee with its exceptions.
 //
 // # Monitoring
 //

@@ -248,7 +248,7 @@ func TestAColdStartDoesNotStormTheOrigin(t *testing.T) {
 	})
 }
 
-// Seeds may be down when a node starts. It then serves alone, until it finds them.
+// A node without seeds serves alone, until it joins others.
 func TestStandaloneNodeServesNothingStaleAfterJoin(t *testing.T) {
 	for _, members := range []int{1, 2, 3} {
 		t.Run(fmt.Sprint(members), func(t *testing.T) {

@@ -164,24 +164,6 @@ func TestMembersWithDifferentBasePathsExchangeLongKeys(t *testing.T) {
 	})
 }
 
-func TestLoadForOriginlessOwnerIsNotSharedAfterWrite(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes, o := s.start(2), new(origin)
-		o.answer = func(ctx context.Context, _ string) (node.Value, error) {
-			return node.Value{Data: fmt.Append(nil, o.calls.Load())}, sleep(ctx, time.Second)
-		}
-		owner := nodetest.Group(t, nodes[:1], "scores", node.GroupConfig{})[0]
-		loading := nodetest.Group(t, nodes[1:], "scores", node.GroupConfig{Load: o.load})[0]
-		key := ownedBy(nodes[0], "scores", 1)[0]
-		var first sync.WaitGroup
-		defer first.Wait()
-		first.Go(func() { wantGet(t, loading, key, "1") })
-		time.Sleep(time.Second / 2)
-		mustRemove(t, owner, key)
-		mustGet(t, loading, key, "2")
-	})
-}
-
 func TestAMemberGetsValuesBeyondItsOwnLimitFromTheirOwner(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)

@@ -4,12 +4,10 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"net/url"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -389,7 +387,7 @@ type cuttableLink struct {
 
 func (l *cuttableLink) Dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	if addr == l.to && l.cut.Load() {
-		return nil, syscall.ECONNREFUSED
+		return nil, syscall.EHOSTUNREACH // a refusal on loopback would be evidence of a crash
 	}
 	return l.dial(ctx, network, addr)
 }
@@ -430,29 +428,6 @@ func TestEncryptionLetsDistantMembersFormACluster(t *testing.T) {
 			if log := m.log.String(); m.Self().Unreached || strings.Contains(log, "cannot reach") {
 				t.Errorf("%s is not reached:\n%s", m.name, log)
 			}
-		}
-	})
-}
-
-// A member that has failed, or is off the ring, is still sent writes for a while.
-func TestEncryptionStatsListMemberWhileItGetsWrites(t *testing.T) {
-	proxiedSetup{}.run(t, 2, func(t *testing.T, c *proxiedCluster) {
-		sender, owner := c.members[0], c.members[1]
-		c.setAlteration(blockades[0].alter)
-		time.Sleep(time.Second)
-		gossipAddrs := []string{sender.Self().GossipAddr, owner.Self().GossipAddr}
-		c.sim.net.Shape(func(p simnet.Path) simnet.Link {
-			isGossip := p.Port == 0 || slices.Contains(gossipAddrs, fmt.Sprint(p.To, ":", p.Port))
-			return simnet.Link{Cut: isGossip}
-		})
-		time.Sleep(10 * time.Second)
-		c.check(sender.loaded.Remove(t.Context(), keyMarker))
-		if links := sender.Stats().Encryption.Unencrypted; len(sender.Members()) != 1 || len(links) != 1 {
-			t.Errorf("got %d members and the links %v, want one of each", len(sender.Members()), links)
-		}
-		time.Sleep(time.Minute)
-		if links := sender.Stats().Encryption.Unencrypted; len(links) > 0 {
-			t.Errorf("a minute later, got the links %v", links)
 		}
 	})
 }

@@ -238,7 +238,7 @@ func TestShutdownOfALoneMemberLogsNoFault(t *testing.T) {
 		var logged logBuffer
 		nodes := s.start(1, func(_ int, cfg *node.Config) { cfg.Logger = zerolog.New(&logged).Level(zerolog.InfoLevel) })
 		mustLeave(t, nodes[0])
-		wantInLog(t, &logged, "hash ring changed", 1)
+		wantInLog(t, &logged, "hash ring changed", 0)
 		wantInLog(t, &logged, "cannot reach", 0)
 	})
 }

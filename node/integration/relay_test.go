@@ -66,7 +66,8 @@ type mesh struct {
 	conns map[string][]net.Conn // guarded by mu; by link
 }
 
-func meshIP(member int) netip.Addr { return netip.AddrFrom4([4]byte{127, 0, 0, byte('a' + member)}) }
+// meshIP is no loopback address, because a refusal there is evidence that a member is dead.
+func meshIP(member int) netip.Addr { return netip.AddrFrom4([4]byte{10, 0, 0, byte('a' + member)}) }
 
 func linkOf(from, to netip.Addr) string { return string([]byte{from.As4()[3], to.As4()[3]}) }
 
@@ -101,7 +102,7 @@ func (m *mesh) add() {
 	ip, logs := meshIP(i), new(logBuffer)
 	_, listener, err := m.net.Host(ip).Listen(netip.AddrPortFrom(ip, 9999))
 	m.check(err)
-	cfg := node.Config{Name: string(rune('a' + i)), Listener: listener, Gossip: ip.String() + ":7946"}
+	cfg := node.Config{Name: string(rune('a' + i)), Listener: listener, Gossip: ip.String() + ":7946", Insecure: true}
 	cfg.Logger = zerolog.New(logs).Level(zerolog.InfoLevel)
 	machineOf(&cfg).Gossip = m.net.Host(ip)
 	machineOf(&cfg).Dial = func(ctx context.Context, _, addr string) (net.Conn, error) {
@@ -536,7 +537,7 @@ func TestACutLinkCarriesDelegatedLoadsAndQuorumPolls(t *testing.T) {
 // A relay signs what it forwards, so it must forward nothing for a client.
 func TestARelayServesNoClient(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
-		nodes, _ := s.stoppablePeers(2) // on a static list, the ID of each process is 0
+		nodes, _ := s.stoppablePeers(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Replicas: 2})
 		mustSet(t, groups[0], "Tom", "630")
 		client := s.client(node.ClientConfig{Server: nodes[0].Self().HTTPAddr})

@@ -268,7 +268,7 @@ func TestHandshakeEncryptionFailuresLogCause(t *testing.T) {
 		}
 		g := newGroup(t, n, "scores", node.GroupConfig{Load: echo().load})
 		mustEcho(t, g, testKeys(40))
-		wantLines(t, logs, "this member requires encryption, but the HTTP upgrade to the other member is blocked", 1)
+		wantLines(t, logs, "refusing to send unencrypted traffic to the member", 1)
 		wantLines(t, logs, "is not responding", 0)
 	})
 }

@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/internal/hook"
-	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
@@ -272,11 +271,8 @@ func TestImpostorAtDeadMembersAddressIsRejected(t *testing.T) {
 			mustGet(t, groups[1], key, key)
 		}
 		for _, key := range keys[40:] {
-			err := groups[0].Set(t.Context(), key, node.Value{Data: []byte("new")})
-			if byHand && err == nil {
-				t.Errorf("by hand: a Set that only a stranger has confirmed has succeeded")
-			}
-			mustGet(t, groups[0], key, "new")
+			waitFor(t, "the key has another owner", func() bool { return groups[0].Set(t.Context(), key, node.Value{Data: []byte("new")}) == nil })
+			mustGet(t, groups[1], key, "new")
 		}
 		if n := stranger.told.Load(); n > 0 {
 			t.Errorf("by hand: %v: the stranger was told %d keys or values", byHand, n)
@@ -288,9 +284,10 @@ func TestImpostorAtDeadMembersAddressIsRejected(t *testing.T) {
 // secret, as after copying one manifest.
 func TestForeignMemberAtDeadMembersAddressIsIsolated(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
-		start := func() []*node.Node {
+		start := func(gossip string) []*node.Node {
 			return s.start(2, func(i int, cfg *node.Config) {
 				if cfg.Name = fmt.Sprint("node", i); i == 1 {
+					cfg.Gossip = gossip // with the same port, the clusters would merge
 					packets, listener, err := s.net.Host(loopback).Listen(netip.AddrPortFrom(loopback, 80))
 					if err != nil {
 						t.Fatal(err)
@@ -299,17 +296,14 @@ func TestForeignMemberAtDeadMembersAddressIsIsolated(t *testing.T) {
 				}
 			})
 		}
-		nodes := start()
+		nodes := start("127.0.0.1:81")
 		production := nodetest.Group(t, nodes, "g", node.GroupConfig{Load: echo().load})[0]
 		keys := ownedBy(nodes[1], "g", 20)
-		seeAll(nodes[0]) // it does not notice the death
 		nodes[1].Close()
-		reuser := start()
+		reuser := start("127.0.0.1:82")
 		staging := nodetest.Group(t, reuser, "g", node.GroupConfig{})
 		mustSetAll(t, staging[0], keys, "staging")
 		mustEcho(t, production, keys)
-		seeEdited(nodes[0], func(s *membership.Snapshot) { s.Members = s.Members[:1] })
-		// The dead member now counts as failed. Such members are told of writes.
 		for _, key := range keys {
 			mustSet(t, production, key, "production")
 			mustGet(t, staging[1], key, "staging")

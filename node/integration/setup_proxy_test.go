@@ -105,7 +105,7 @@ func (p *proxies) forward(c *proxiedConn, to net.Conn, from io.Reader) {
 	if toMember {
 		c.upgrade.Store(bytes.Contains(data, []byte("\r\nUpgrade: ")))
 	} else {
-		c.encrypted.Store(bytes.Contains(data, []byte(";tls=on\r\n")))
+		c.encrypted.Store(bytes.Contains(data, []byte(";tls=on")))
 	}
 	for index := 0; err == nil; index++ {
 		forwarded := p.apply(piece{data: data, index: index, toMember: toMember, upgrade: c.upgrade.Load()})

@@ -5,7 +5,6 @@ import (
 	"net"
 	"net/netip"
 	"slices"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -216,25 +215,6 @@ func takeOut(s *membership.Snapshot, member *node.Node) membership.Member {
 
 // endWarming waits until nodes that have just met load keys without asking previous owners.
 func endWarming() { time.Sleep(2 * time.Second) }
-
-// removeAt starts three nodes that have all got a key that the third one owns. It calls forget,
-// changes the value at the origin, and removes the key through the first node.
-func removeAt(t *testing.T, s simulation, forget func(first, second, third *node.Node)) ([]*node.Node, []*node.Group, string) {
-	t.Helper()
-	nodes := s.start(3)
-	var state atomic.Int64
-	groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: func(context.Context, string) (node.Value, error) {
-		return node.Value{Data: []byte(strconv.FormatInt(state.Load(), 10))}, nil
-	}})
-	key := ownedBy(nodes[2], "scores", 1)[0]
-	for _, g := range groups {
-		mustGet(t, g, key, "0")
-	}
-	forget(nodes[0], nodes[1], nodes[2])
-	state.Store(1)
-	mustRemove(t, groups[0], key)
-	return nodes, groups, key
-}
 
 // startStoppable starts a cluster whose members can be kept from reading requests. They still
 // gossip.
