@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"regexp"
 	"runtime"
 	"slices"
 	"strings"
@@ -53,7 +52,6 @@ func TestMetricsMatchGoldenFile(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want = regexp.MustCompile(`(?m)^.*p2pcache_broadcasting .*\n`).ReplaceAll(want, nil) // gone with its cause
 	if got != string(want) {
 		t.Errorf("metrics:\n%s\nwant, as in %s:\n%s", got, golden, want)
 	}

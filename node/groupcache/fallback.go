@@ -18,6 +18,12 @@ import (
 //
 // No lease protects these entries. Instead, a write succeeds only after every listed peer has
 // dropped them: see invalidate.go. Entries never move from these caches into the node.
+//
+// That is an exception in docs/trust.md. A writer whose list lacks a process cannot tell these
+// histories apart:
+//
+//  1. No such process exists.
+//  2. It has no majority, and serves the old value from its fallback.
 
 // awaitNode reports whether the pool's node serves the group's Gets. If not, the fallback does.
 func (g *Group) awaitNode(ctx context.Context) bool {
