@@ -218,6 +218,7 @@ func (c *Claim) Acts(hash uint64) bool {
 
 // AwaitActing waits while this member is about to act on the keys with hash, and then returns Acts.
 func (c *Claim) AwaitActing(ctx context.Context, hash uint64) (acts bool) {
+	c.Node.claims.flush(c.Node)
 	c.Node.await(ctx, func() bool {
 		acts = c.Acts(hash)
 		return acts || !c.mayAct(hash)

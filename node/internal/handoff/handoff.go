@@ -191,7 +191,7 @@ func (m *Manager) runAll(ctx context.Context, transfers []*transfer, isLeaving b
 		sendAll(ctx, workers, inTurns(urgent, (*transfer).fresh))
 	}
 	sendAll(ctx, workers, inTurns(transfers, (*transfer).leftStale))
-	awaitLoads(ctx, transfers)
+	m.awaitLoads(ctx, transfers)
 	sendAll(ctx, workers, inTurns(transfers, (*transfer).late))
 	isDone = true
 	for _, t := range transfers {

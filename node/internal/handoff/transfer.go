@@ -1,6 +1,7 @@
 package handoff
 
 import (
+	"cmp"
 	"context"
 	"iter"
 	"slices"
@@ -148,18 +149,32 @@ const (
 )
 
 // awaitLoads lets the loads of keys that have moved end, so that their values are handed off too, or
-// their callers get stale values. Those that take longer will store nothing.
-func awaitLoads(ctx context.Context, transfers []*transfer) {
-	ctx, cancel := context.WithTimeout(ctx, loadsPatience)
-	defer cancel()
+// their callers get stale values. Those that take longer will store nothing. A leaving node spends
+// at most half of its time on that.
+func (m *Manager) awaitLoads(ctx context.Context, transfers []*transfer) {
+	began := time.Now()
 	for _, t := range transfers {
-		state := t.rebalancer.Store.KeyState
-		for state.Loads.HasCaching(t.hasMoved) && t.isCurrent() && task.Sleep(ctx, loadsPoll) {
+		patience, state := t.patience(), t.rebalancer.Store.KeyState
+		if d := m.departure.Load(); d != nil {
+			patience = min(patience, d.end.Sub(began)/2)
+		}
+		for state.Loads.HasCaching(t.hasMoved) && t.isCurrent() && time.Since(began) < patience {
+			task.Sleep(ctx, loadsPoll)
 		}
 		if t.isCurrent() {
 			state.DetachLoads(t.hasMoved)
 		}
 	}
+}
+
+// patience returns how long to wait for loads. If entries were kept for their callers, that is until
+// these have fallen back to them. No batch may be on its way.
+func (t *transfer) patience() time.Duration {
+	if len(t.sent) == len(t.left) {
+		return loadsPatience
+	}
+	times := t.rebalancer.Store.Expiry.Times()
+	return loadsPatience + cmp.Or(times.SoftTimeout, times.LoadTimeout/2)
 }
 
 // late returns the entries of moved keys that were stored during the earlier passes.
