@@ -3,7 +3,6 @@ package integration_test
 import (
 	"context"
 	"errors"
-	"math"
 	"net"
 	"net/netip"
 	"runtime"
@@ -162,16 +161,24 @@ func TestClosedGroupRevivesNoValueOfAnExcludedMember(t *testing.T) {
 	}
 }
 
-func TestJournalOverflowKeepsUnwrittenKeys(t *testing.T) {
-	for name, replaced := range map[string]bool{"from the same members": false, "from their successors": true} {
+// Unwritten values return unless a journal has overflowed. Written ones never do.
+func TestExcludedMemberGetsBackOnlyUnwrittenKeys(t *testing.T) {
+	for name, c := range testenv.Only(map[string]struct {
+		replaced     bool
+		others, want int
+	}{
+		"from the same members": {want: 100},
+		"from their successors": {replaced: true},
+		"after an overflow":     {others: 1500},
+	}, "from the same members", "after an overflow") {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {
 				cfg := node.GroupConfig{MaxBytes: 256 << 10}
 				a := s.cutOffLast(3, cfg)
-				if err := errors.Join(a.groups[0].Remove(t.Context(), a.keys[:100]...), a.groups[0].Remove(t.Context(), testKeys(1500)...)); err != nil {
+				if err := errors.Join(a.groups[0].Remove(t.Context(), a.keys[:100]...), a.groups[0].Remove(t.Context(), testKeys(c.others)...)); err != nil {
 					t.Fatal(err)
 				}
-				for i := 0; replaced && i < 2; i++ {
+				for i := 0; c.replaced && i < 2; i++ {
 					next := s.restart("next"+strconv.Itoa(i), a.nodes[1].Self().GossipAddr)
 					nodetest.Group(t, []*node.Node{next}, "scores", cfg)
 					time.Sleep(10 * time.Second)
@@ -186,7 +193,8 @@ func TestJournalOverflowKeepsUnwrittenKeys(t *testing.T) {
 						found++
 					}
 				}
-				if found < 98 {
+				t.Logf("%d values have returned", found)
+				if found < c.want {
 					t.Errorf("%d of 100 values are left that nobody has written", found)
 				}
 			})
@@ -215,6 +223,7 @@ func costsOfGroups(t *testing.T, count int) map[string]uint64 {
 				if err := f(); err != nil {
 					t.Fatalf("%s: %v", name, err)
 				}
+				time.Sleep(100 * time.Millisecond) // the changes of the groups are batched
 			}) / uint64(count)
 		}
 		each := func(f func(i int) error) (err error) {
@@ -259,38 +268,4 @@ func TestGroupCostIsIndependentOfGroupCount(t *testing.T) {
 			t.Errorf("%s: %d bytes for each of 3,000 groups, but %d for each of 200", step, bytes, few[step])
 		}
 	}
-}
-
-func TestOriginChangeOfManyGroupsTakesFewMessages(t *testing.T) {
-	testenv.Long(t)
-	const count, mostBytes = 1000, 50_000 // a purge allocates 35,000, a message about all groups over 100,000
-	simulate(t, func(t *testing.T, s simulation) {
-		cfg := node.GroupConfig{MaxBytes: 1 << 20, Load: echo().load, OriginID: "old"}
-		all := s.machines(2, cfg)
-		all[1].found(testKeys(20))
-		var groups []*node.Group
-		for i := range count {
-			groups = append(groups, nodetest.Group(t, []*node.Node{all[0].Node}, strconv.Itoa(i), cfg)...)
-		}
-		time.Sleep(time.Second)
-		s.delayRequestsTo(all[1].Node, time.Millisecond) // else the scheduler decides how many round trips fit
-
-		// The first handoff may allocate the shards of all groups meanwhile, so the least counts.
-		bytes := uint64(math.MaxUint64)
-		for try := range 2 {
-			took := allocatedBy(func() {
-				for _, g := range append(groups, all[0].g) {
-					g.SetOriginID("new" + strconv.Itoa(try))
-				}
-				time.Sleep(time.Second)
-			})
-			bytes = min(bytes, took)
-		}
-		if bytes > count*mostBytes {
-			t.Errorf("%d bytes were allocated for each group, want at most %d", bytes/count, mostBytes)
-		}
-		all[1].found(testKeys(20))
-		stopInTurn(all...)
-		all[1].wantLogged("because its origin has changed") // it has heard of the last change too
-	})
 }

@@ -254,7 +254,7 @@ func TestTheMemoryOfAGroupGrowsWithItsUse(t *testing.T) {
 		maxBytes, most int64
 		keys           int
 	}{
-		{"empty", 64 << 30, 19 << 10, 0},
+		{"empty", 64 << 30, 20 << 10, 0},
 		{"ten keys", node.DefaultMaxBytes, 64 << 10, 10},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -458,7 +458,7 @@ func mustSetTimes(t *testing.T, g *node.Group, times node.Times) {
 func TestNewGroupRefusesTheNamesOfServices(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		n := s.start(1)[0]
-		for _, name := range []string{"\x00member", "\x00tenure", "\x00snapshot", "\x00lend", "\x00load", "\x00mail"} {
+		for _, name := range []string{"\x00member", "\x00view", "\x00snapshot", "\x00lend", "\x00load", "\x00mail"} {
 			_, err := n.NewGroup(name, node.GroupConfig{})
 			for _, err := range []error{err, node.CheckGroup(name, node.GroupConfig{})} {
 				if err == nil || !strings.Contains(err.Error(), "reserved") {

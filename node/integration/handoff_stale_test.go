@@ -242,7 +242,7 @@ func TestOnlyAWrittenValueWithoutALifeGetsStaleIfError(t *testing.T) {
 			t.Error("the loaded value stands in")
 		}
 		for _, life := range []string{"\xff", "\x01\x01"} {
-			e := message.Entry{Version: clock.Now(), Sent: expiry.Sent{Life: life}}
+			e := message.Entry{Version: clock.Now(), Sent: expiry.Sent{Life: life, Stale: true}}
 			if code := handOff(g, "invalid", e).Encode().Code; code != transport.BadRequest {
 				t.Errorf("an entry with the life %q: %v", life, code)
 			}

@@ -384,8 +384,8 @@ func TestMovedKeyLeavesNoOldEntryOrCopy(t *testing.T) {
 func TestFormerHolderGetsTheWritesOfItsKeys(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
-		groups := nodetest.Group(t, nodes[:1], "scores", node.GroupConfig{})
 		keys := ownedBy(nodes[1], "scores", 20)
+		groups := nodetest.Group(t, nodes[:1], "scores", node.GroupConfig{})
 		mustSetAll(t, groups[0], keys, "v")
 		handoffOf(nodes[0]).Stop()
 		late := nodetest.Group(t, nodes[1:], "scores", node.GroupConfig{})[0]

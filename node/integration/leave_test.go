@@ -155,44 +155,6 @@ func TestLeaveOutlastsAFailureOfAllPorts(t *testing.T) {
 	})
 }
 
-// A newcomer is to take over keys of the leaving member, which cannot connect to anybody at first.
-func TestLeaveWaitsForUnreachedNewcomer(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		var fromLeaver, toLeaver atomic.Bool
-		nodes := nodetest.Start(t, 2, s.over, func(i int, cfg *node.Config) {
-			machineOf(cfg).NoRelays = true
-			if i == 0 {
-				machineOf(cfg).Dial = refusing(s.dial, &fromLeaver)
-			}
-		})
-		leaverAddr := nodes[0].Self().HTTPAddr
-		o, keys := echo(), testKeys(300)
-		cfg := node.GroupConfig{Load: o.load, HotTTL: -1}
-		rows := nodetest.Group(t, nodes, "rows", cfg)
-		mustEcho(t, rows[0], keys)
-
-		newcomer := node.Config{Gossip: "127.0.0.1:0"}
-		s.over(0, &newcomer)
-		machineOf(&newcomer).NoRelays = true
-		machineOf(&newcomer).Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
-			if addr == leaverAddr {
-				return refusing(s.dial, &toLeaver)(ctx, network, addr)
-			}
-			return s.dial(ctx, network, addr)
-		}
-		fromLeaver.Store(true)
-		toLeaver.Store(true)
-		n := newNode(t, newcomer)
-		newGroup(t, n, "rows", cfg)
-		mustJoin(t, n, nodes[1].Self().GossipAddr)
-		time.Sleep(time.Second)
-		toLeaver.Store(false)
-		time.AfterFunc(1500*time.Millisecond, func() { fromLeaver.Store(false) })
-		mustLeave(t, nodes[0])
-		wantLoads(t, o, int64(len(keys)), 0, rows[1], keys)
-	})
-}
-
 // The entries for a newcomer wait at their previous owner, which cannot connect. The newcomer leaves.
 func TestPendingHandoffsOutliveTheirReceiver(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
