@@ -218,7 +218,7 @@ func TestSnapshotDelaysOnlyTheWritesThatDependOnIt(t *testing.T) {
 		all := s.machines(2, node.GroupConfig{})
 		key := ownedBy(all[0].Node, "g", 1)[0]
 		all[0].fill([]string{key})
-		stopAll(all...)
+		stopApart(all...)
 		all[0].start(nil)
 		began := time.Now()
 		if all[0].fill([]string{"new"}); time.Since(began) > 0 {

@@ -165,7 +165,7 @@ func TestSnapshotUnrestoredIsKeptOnlyOnCleanStop(t *testing.T) {
 		simulate(t, func(_ *testing.T, s simulation) {
 			all, keys := s.machines(3, node.GroupConfig{}), testKeys(100)
 			all[0].fill(keys)
-			stopAll(all...)
+			stopApart(all...)
 			for i := range 6 {
 				startAll(all[:2]...)
 				all[0].remove(keys[i : i+1])
@@ -303,7 +303,7 @@ func TestSnapshotRestoreCanBeForcedWithoutMember(t *testing.T) {
 			all := s.machines(3, node.GroupConfig{})
 			keys := append(ownedBy(all[0].Node, "g", 10), ownedBy(all[1].Node, "g", 10)...)
 			all[0].fill(keys)
-			stopAll(all...)
+			stopApart(all...)
 			if startAll(all[:2]...); isBackEmpty {
 				os.RemoveAll(all[2].dir)
 				all[2].start(all[0])
@@ -454,7 +454,7 @@ func TestSnapshotDoesNotRestoreValueDeletedAtOrigin(t *testing.T) {
 		}})
 		keys := ownedBy(all[0].Node, "g", 3)
 		all[0].found(keys)
-		stopAll(all...)
+		stopApart(all...)
 		gone.Store(true)
 		all[0].start(nil)
 		time.Sleep(10 * time.Second)

@@ -33,7 +33,7 @@ func (s simulation) stopped(n int) []*machine {
 	for _, m := range all {
 		m.fill(ownedBy(m.Node, "g", 10))
 	}
-	stopAll(all...)
+	stopApart(all...)
 	return all
 }
 

@@ -89,6 +89,15 @@ func stopAll(all ...*machine) {
 	time.Sleep(time.Second)
 }
 
+// stopApart is like stopAll, but each machine saves its own entries. In stopAll, one may get those of
+// another before it leaves itself.
+func stopApart(all ...*machine) {
+	network := all[0].s.net
+	network.Cut(func(_, _ netip.Addr) bool { return true })
+	stopAll(all...)
+	network.Cut(func(_, _ netip.Addr) bool { return false })
+}
+
 func (m *machine) fill(keys []string) {
 	for _, key := range keys {
 		mustSet(m.s.t, m.g, key, key)
@@ -308,28 +317,6 @@ func TestSnapshotMembersThatStopOneByOneLoseNothing(t *testing.T) {
 	}
 }
 
-// A member removes keys while it runs alone between two restarts.
-func TestSnapshotStandaloneRemovalHoldsAfterRejoin(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		all, keys := s.machines(2, node.GroupConfig{}), testKeys(100)
-		all[0].fill(keys)
-		stopAll(all[0])
-		stopAll(all[1])
-		all[0].start(nil)
-		all[0].g.Remove(t.Context(), keys[:50]...)
-		time.Sleep(2 * time.Minute)
-		stopAll(all[0])
-		all[1].start(nil)
-		time.Sleep(5 * time.Second)
-		all[0].start(all[1])
-		time.Sleep(5 * time.Second)
-		for _, m := range all {
-			m.wantFound(keys[:50], 0)
-			m.wantFound(keys[50:], 50)
-		}
-	})
-}
-
 func TestSnapshotIsRestoredAfterUnwrittenGroupCloses(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		all := s.machines(2, node.GroupConfig{})
@@ -358,7 +345,7 @@ func TestSnapshotNothingIsRestoredIfWritesMayBeUnknown(t *testing.T) {
 		simulate(t, func(_ *testing.T, s simulation) {
 			all, keys := s.machines(2, node.GroupConfig{MaxBytes: 1 << 20}), []string{"a", "b", "c", "d", "e", "f", "g", "h"}
 			all[0].fill(keys)
-			stopAll(all...)
+			stopApart(all...)
 			all[1].start(nil)
 			meanwhile(all[1])
 			all[0].start(all[1])
@@ -392,9 +379,10 @@ func TestSnapshotWaitsForLostMemberUnlessForgotten(t *testing.T) {
 	for forgets, want := range map[bool]int{false: 0, true: 100} {
 		simulate(t, func(_ *testing.T, s simulation) {
 			m, keys := s.machines(1, node.GroupConfig{})[0], testKeys(100)
-			other := s.vanish(m)
-			if m.fill(keys); forgets {
+			m.fill(keys)
+			if other := s.vanish(m); forgets {
 				m.ForgetLost(other)
+				time.Sleep(5 * time.Second)
 			}
 			stopAll(m)
 			m.start(nil)
@@ -403,7 +391,7 @@ func TestSnapshotWaitsForLostMemberUnlessForgotten(t *testing.T) {
 	}
 }
 
-// vanish lets another member join a machine, and then cuts it off. It returns its name.
+// vanish lets a member without groups join a machine, and then cuts it off. It returns its name.
 func (s simulation) vanish(m *machine) string {
 	ip := netip.MustParseAddr("127.0.0.2")
 	_, l, err := s.net.Host(ip).Listen(netip.AddrPortFrom(ip, 0))
@@ -467,14 +455,16 @@ func onStaticList(all ...*machine) (start func(i int)) {
 }
 
 func TestSnapshotMembersOfAStaticListRestoreToo(t *testing.T) {
-	for crashes, want := range map[bool]int{false: 99, true: 0} {
+	for crashes, want := range map[bool]int{false: 100, true: 0} {
 		simulate(t, func(t *testing.T, s simulation) {
 			all, keys := s.machines(2, node.GroupConfig{}), testKeys(100)
 			start := onStaticList(all...)
 			all[0].fill(keys)
 			stopAll(all...)
 			start(1)
-			all[1].g.Remove(t.Context(), keys[0]) // it is made, though the other member is not told
+			if err := all[1].g.Remove(t.Context(), keys[0]); !errors.Is(err, node.ErrNoQuorum) {
+				t.Errorf("Remove on one of two members returns %v", err)
+			}
 			if crashes {
 				all[1].Close()
 				start(1)

@@ -86,7 +86,8 @@ func (n *Node) spans(all []*pb.Process, q *pb.Question) []span {
 			s.from = min(s.apart, stopped)
 			s.sentFrom = s.from - sentTerms*term
 		case i > lastMet:
-			*s = span{from: stopped, sentFrom: stopped, apart: present}
+			from := max(stopped, born)
+			*s = span{from: from, sentFrom: from, apart: present}
 		}
 		// Without views, a member could miss writes at any time, and learn them at any later one.
 		if p.Self.GetIdentity() == 0 {

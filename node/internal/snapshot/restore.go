@@ -114,16 +114,27 @@ func (k *Keeper) expect(all []*restore) {
 // serves alone, that is done when Restore returns. That needs a single file: the restores wait for
 // each other.
 func (k *Keeper) Restore() {
-	n, all := k.Node, k.restores.Load().list()
-	isAlone := len(all) == 1 && len(n.cfg.Peers.View().Others) == 0 && n.cfg.Authority.Serves()
-	for _, r := range all {
-		if r.isParked() {
-			continue
-		}
-		if (isAlone && r.wasAlone()) || !n.cfg.Tasks.Go(func() { r.run(k) }) {
+	rs := k.restores.Load()
+	for _, r := range rs.list() {
+		if !r.isParked() && !k.Node.cfg.Tasks.Go(func() { r.run(k) }) {
 			r.run(k)
 		}
 	}
+	if len(rs.list()) != 1 || !rs.all[0].wasAlone() {
+		return
+	}
+	for rs.ended.Err() == nil && rs.all[0].needsNobody() {
+		select {
+		case <-rs.ended.Done():
+		case <-time.After(firstPause):
+		}
+	}
+}
+
+// needsNobody reports whether a restore can end without another member.
+func (r *restore) needsNobody() bool {
+	cfg := &r.node.cfg
+	return len(cfg.Peers.View().Others) == 0 && cfg.Authority.Serves() && len(r.status.Load().WaitingFor) == 0
 }
 
 // errStopped means that the member or the group has stopped before a restore was finished.
