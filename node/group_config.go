@@ -21,9 +21,9 @@ import (
 // Members may differ in every field except Gateway, for example during a rolling restart. Each
 // member then follows its own settings, and stores nothing beyond its own limits, except for these:
 //
-//   - Replicas: the lowest sets how many crashes a value survives.
+//   - Replicas: the highest applies to all.
 //   - Load, LoadMany, MaxLoads and Errors: those of the member that loads, usually the key's owner.
-//     If the owner has no origin, a member that has one loads on every Get. An error that only
+//     A member without a Loader owns no keys, if another one has a Loader. An error that only
 //     Errors matches must be listed on the caller's member too.
 //   - TTL, Jitter, NegativeTTL, StaleFor and StaleIfError: the owner's at the time of the load or
 //     write. A write has the writer's TTL.
@@ -117,9 +117,6 @@ type GroupConfig struct {
 	// HotTTL limits the lifetime of near-cache copies, which a node keeps of keys that other
 	// members own. If zero, a copy lives as long as its value, because a write revokes it. A
 	// negative value disables the near cache.
-	//
-	// With a static member list, only hot keys (ten Gets a second) are copied, and zero means
-	// DefaultHotTTL.
 	HotTTL time.Duration
 
 	// Replicas is the number of members that store each key, including its owner. If zero, 1; at
@@ -266,7 +263,7 @@ type Gateway struct {
 const (
 	DefaultMaxBytes      = 64 << 20
 	DefaultRefreshAhead  = 0.1
-	DefaultHotTTL        = expiry.DefaultHotTTL
+	DefaultHotTTL        = 5 * time.Second // not applied: a HotTTL of zero sets no limit
 	DefaultLoadTimeout   = 10 * time.Second
 	DefaultMaxLoads      = 256
 	DefaultMaxLoadKeys   = 1000

@@ -181,7 +181,7 @@ func TestInvalidationsOutlastTheLackOfAMajority(t *testing.T) {
 		apart  time.Duration
 	}{
 		"for minutes":             {apart: time.Duration(testenv.Size(130, 900)) * time.Second},
-		"too many become a purge": {others: 200_000},
+		"too many become a purge": {others: 10_000},
 	} {
 		t.Run(name, func(t *testing.T) {
 			onSite(t, func(t *testing.T, c *site) {
@@ -190,8 +190,8 @@ func TestInvalidationsOutlastTheLackOfAMajority(t *testing.T) {
 				c.isolate(all[0])
 				time.Sleep(5 * time.Second)
 				c.number.Add(1)
-				for others := range slices.Chunk(testKeys(len(c.keys) + test.others)[len(c.keys):], 1000) {
-					wantNoQuorum(t, "Remove", rows.Remove(t.Context(), others...))
+				for _, key := range testKeys(test.others) { // together, they exceed the memory for them
+					wantNoQuorum(t, "Remove", rows.Remove(t.Context(), key+strings.Repeat("k", 4000)))
 				}
 				for _, key := range c.keys {
 					wantNoQuorum(t, "Remove", rows.Remove(t.Context(), key))

@@ -113,7 +113,7 @@ func (n *Node) Init(cfg Config) {
 	n.changed.Store(new(make(chan struct{})))
 	n.writes.Store(new(cohort))
 	n.standing.Store(&standing{skew: n.started.UnixNano()})
-	n.contacts.expectsSeeds = cfg.HasSeeds
+	n.contacts.expectsSeeds, n.contacts.exited = cfg.HasSeeds, make(map[uint64]bool)
 }
 
 // Start starts the protocol. self has all fields but Term and Groups.

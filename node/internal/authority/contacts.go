@@ -28,6 +28,7 @@ type contacts struct {
 	isStatic     bool
 
 	seen     map[uint64]uint64 // the boot IDs of the processes that gossip has listed, and that may still matter
+	exited   map[uint64]bool   // the processes that have ended, but that gossip still lists
 	watchers map[view.ID]watcher
 }
 
@@ -102,7 +103,8 @@ func (n *Node) applyContactsLocked(now view.Time) {
 	c, self := &n.contacts, n.machine.Self().Process
 	var running []string
 	for _, m := range c.gossip.Members {
-		if m.Process != self && !m.Draining {
+		// The address of a dead process may pass to a member of another cluster.
+		if m.Process != self && !m.Draining && !c.exited[m.Process] {
 			running = append(running, m.HTTPAddr)
 		}
 	}
@@ -139,6 +141,10 @@ func (n *Node) compareGossipLocked(now view.Time) {
 		}
 	}
 	c.seen = seen
+	maps.DeleteFunc(c.exited, func(process uint64, _ bool) bool {
+		_, isListed := listed[process]
+		return !isListed
+	})
 	n.machine.SetFailed(now, failed)
 }
 
@@ -218,7 +224,11 @@ func (n *Node) watch(m view.Member) watcher {
 	ctx, stop := context.WithCancel(n.cfg.Context)
 	n.cfg.Tasks.Go(func() {
 		if n.cfg.Peers.AwaitExit(ctx, m) == nil {
-			n.input(func(now view.Time) { n.machine.Exited(now, m.ID) })
+			n.input(func(now view.Time) {
+				n.contacts.exited[m.ID.Process] = true
+				n.applyContactsLocked(now)
+				n.machine.Exited(now, m.ID)
+			})
 		}
 	})
 	return watcher{m, time.Now(), stop}
