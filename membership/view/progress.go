@@ -166,7 +166,12 @@ func (n *Node) advanceProgress() {
 		n.pending[len(n.pending)-1].isSealed = true
 	}
 	next := n.Progress
-	next.Settled = max(n.Settled, transferred)
+	// An excluded member may have left entries unsent, which the others have relied on it to send.
+	// They make up for that only if they still have the earlier views.
+	excludesLater := func(v *View) bool { return v.Fence > 0 && v.Number > transferred }
+	if !slices.ContainsFunc(n.history, excludesLater) {
+		next.Settled = max(n.Settled, transferred)
+	}
 	isFounded := n.IsFounded()
 	for _, v := range n.pending {
 		if v.isSealed && n.now >= v.fenced && (isFounded || v.number == n.view.Number) {

@@ -517,3 +517,17 @@ func TestOmittedMemberLeaves(t *testing.T) {
 		})
 	}
 }
+
+func TestAViewIsNotSettledWithoutAMemberThatDiedDuringItsHandoff(t *testing.T) {
+	scenario(t, "crash", func(w *world) {
+		ps := w.cluster(3)
+		leader, changed := ps[0], ps[0].view().Number+1
+		ps[1].setProfile(func(p *view.Profile) { p.Weight = 2 })
+		for end := w.now + term; leader.node.Cleared < changed && w.now < end; {
+			w.run(time.Microsecond) // the others must not have time for their handoffs
+		}
+		ps[2].kill()
+		w.reaches(8*term, func() bool { return leader.node.Settled >= changed })
+		w.expect(leader.node.Settled > changed, "only the view without the dead member is settled")
+	})
+}
