@@ -261,10 +261,27 @@ func (v *View) Sources(hash uint64) []*Peer {
 // HasLeasedOutsider reports whether a process that is no longer a member may still serve the keys
 // with hash.
 func (v *View) HasLeasedOutsider(hash uint64) bool {
+	if v.actsOnAllKeys {
+		return false
+	}
 	var few [usualReplicas]holder
-	return slices.ContainsFunc(v.uncleared(), func(p period) bool {
-		return slices.ContainsFunc(p.appendHolders(few[:0], hash), func(h holder) bool { return v.peer(h.id) == nil })
+	return slices.ContainsFunc(v.earlier(), func(p period) bool {
+		return slices.ContainsFunc(p.appendHolders(few[:0], hash), func(h holder) bool {
+			// Until its handoff, a former holder may serve its entry in place of a load's error.
+			return v.peer(h.id) == nil && (p.last >= v.cleared || v.isFenced(h.id))
+		})
 	})
+}
+
+// isFenced reports whether an identity was a member until an exclusion that is not cleared yet.
+func (v *View) isFenced(id uint64) bool {
+	is := func(m view.Member) bool { return IDOf(m.ID) == id }
+	for i, next := range v.Agreed[1:] {
+		if next.Fence > 0 && next.Number > v.cleared && slices.ContainsFunc(v.Agreed[i].Members, is) {
+			return true
+		}
+	}
+	return false
 }
 
 // Receivers returns the holders of the keys with hash to which this node must send its entry.
