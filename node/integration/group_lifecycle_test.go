@@ -161,7 +161,7 @@ func TestClosedGroupRevivesNoValueOfAnExcludedMember(t *testing.T) {
 	}
 }
 
-// Unwritten values return unless a journal has overflowed. Written ones never do.
+// Unwritten values return unless a journal has overflowed, or its member has left. Written ones never do.
 func TestExcludedMemberGetsBackOnlyUnwrittenKeys(t *testing.T) {
 	for name, c := range testenv.Only(map[string]struct {
 		replaced     bool
@@ -193,7 +193,6 @@ func TestExcludedMemberGetsBackOnlyUnwrittenKeys(t *testing.T) {
 						found++
 					}
 				}
-				t.Logf("%d values have returned", found)
 				if found < c.want {
 					t.Errorf("%d of 100 values are left that nobody has written", found)
 				}

@@ -290,6 +290,7 @@ func TestAGroupKeepsToMaxBytesAfterManyWrites(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			n := newNode(t, test.node)
+			mustSet(t, newGroup(t, n, "first", test.group), "k", "v") // what the node allocates only once
 			before := liveHeap()
 			g := newGroup(t, n, "busy", test.group)
 			writes := testenv.Size(20_000, 100_000)

@@ -310,7 +310,6 @@ func (n *Node) await(ctx context.Context, holds func() bool) bool {
 // AwaitView waits until a view meets a condition. It returns false if ctx ends, the member closes or
 // it lacks its quorum first.
 func (n *Node) AwaitView(ctx context.Context, meets func(*peers.View) bool) (ok bool) {
-	n.claims.flush(n)
 	n.await(ctx, func() bool {
 		ok = meets(n.cfg.Peers.View())
 		return ok || n.LacksQuorum()

@@ -160,7 +160,10 @@ func (c *Claim) IsAnnounced(v *peers.View) bool {
 }
 
 // AwaitAnnounced waits for IsAnnounced like Node.AwaitView.
-func (c *Claim) AwaitAnnounced(ctx context.Context) bool { return c.Node.AwaitView(ctx, c.IsAnnounced) }
+func (c *Claim) AwaitAnnounced(ctx context.Context) bool {
+	c.Node.claims.flush(c.Node)
+	return c.Node.AwaitView(ctx, c.IsAnnounced)
+}
 
 // ChangeOrigin announces the ID of the group's origin, and reports whether that is a change.
 func (c *Claim) ChangeOrigin(id string) bool {
@@ -275,6 +278,12 @@ func (c *Claim) TryBegin(hash uint64) (Running, bool) {
 
 // ID returns the identity under which the write began.
 func (r Running) ID() uint64 { return r.id }
+
+// IsLeased reports whether the member has a lease, under the identity with which the write began. It
+// is true for the zero value.
+func (r Running) IsLeased() bool {
+	return r.claim == nil || (r.claim.Node.Serves() && r.claim.Node.ID() == r.id)
+}
 
 // End ends the write. Call it once. For the zero value, it does nothing.
 func (r Running) End() {

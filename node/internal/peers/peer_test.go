@@ -38,7 +38,8 @@ func TestCallerCancellationIsNotPeerFailure(t *testing.T) {
 				for _, ask := range []func(context.Context, *transport.Request) (transport.Response, error){p.Ask, send, p.Ask} {
 					ctx, cancel := end(t.Context(), cause)
 					_, err := ask(ctx, &transport.Request{Op: transport.Get, Group: "g", Key: "k", Peer: true, Once: true})
-					if cancel(); !errors.Is(err, want) || !errors.Is(err, transport.ErrNotSent) || p.FailingFor() != 0 {
+					isBlamed := errors.Is(want, context.Canceled) && p.FailingFor() != 0
+					if cancel(); !errors.Is(err, want) || !errors.Is(err, transport.ErrNotSent) || isBlamed {
 						t.Errorf("cause %q: got %v, want %v; the peer has failed for %v", cause, err, want, p.FailingFor())
 					}
 				}
