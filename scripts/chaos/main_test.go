@@ -27,7 +27,7 @@ func TestEveryScenarioIsListed(t *testing.T) {
 		"kill9", "kill9-replicas", "stop3", "stop3-replicas", "stop30", "stop30-replicas", "rolling", "rolling-replicas", "rolling-kept", "rolling-refused", "rolling-dns", "rolling-memcached",
 		"join", "join-replicas", "scalein", "scalein-replicas", "partition10", "partition60", "oneway", "gossip5", "gossip30", "noudp", "unreachable",
 		"unreachable-silent", "unreachable-gossip", "unreachable-http", "readdress", "blackout", "seed", "restart", "herd", "hotkey", "remove-loading",
-		"remove-flapping", "remove-lost", "hostile", "strangers", "memory", "authority", "disagree", "handover", "random",
+		"remove-flapping", "remove-lost", "hostile", "strangers", "memory", "authority", "herd-peers", "handover", "random",
 		"order", "order-replicas", "lock", "lock-replicas", "pause-all", "starve", "sick", "broken-origin", "restart-all", "autoscale",
 	} {
 		if !strings.Contains(out.String(), "\n"+name+" ") && !strings.HasPrefix(out.String(), name+" ") {

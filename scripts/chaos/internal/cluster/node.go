@@ -53,7 +53,7 @@ type Node struct {
 	Name     string
 	Flags    []string // added to the cluster's
 	Env      []string // further variables, as NAME=VALUE
-	Seeds    []string // gossip addresses; if nil, those of all nodes
+	Seeds    []string // gossip addresses; if nil, those of all nodes; empty without gossip
 	MaxFiles int      // file descriptors; if zero, those of this process
 
 	// Probe is a path that must return 200 before clients ask the node. If empty, the ready line

@@ -110,6 +110,9 @@ func (c *Cluster) disagreement(ctx context.Context) error {
 			return fmt.Errorf("%s and %s have different rings", n.Name, up[0].Name)
 		}
 		hash = r.Hash
+		if n.Seeds != nil && len(n.Seeds) == 0 { // without gossip, members have no names
+			continue
+		}
 		addrs := map[string]string{}
 		for _, m := range r.Members {
 			addrs[m.Name] = m.GossipAddr

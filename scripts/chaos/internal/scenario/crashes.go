@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// peerTimeout is how long a node waits for a peer that does not reply at all.
-	peerTimeout = 1500 * time.Millisecond
+	// foundingWait is how long the first Gets of a node may wait for its cluster to be founded.
+	foundingWait = 4 * time.Second
 	// seedRetry is the longest time between two attempts of a node to reach its seed, plus a second
 	// to join.
 	seedRetry = 6250*time.Millisecond + time.Second
@@ -49,7 +49,7 @@ func crashes() []Scenario {
 		[]Scenario{
 			{Name: "blackout", About: "all members are killed, and started at once in any order: one cluster within 15s; no failed Gets; concurrent loads of the origin within their limit",
 				options: fmt.Sprintf(",max-loads=%d", blackoutLoads), run: blackout},
-			{Name: "seed", About: "the only seed of a member is dead: the member reads through within 1s, and joins within one retry of the seed's return",
+			{Name: "seed", About: "the only seed of a member is dead: the member reads through within 5s, and joins within one retry of the seed's return",
 				nodes: 3, run: deadSeed},
 			{Name: "restart", About: "a killed member comes back, 50 times with its name at a new address and 50 times with a new name at its address: no failed Gets; the member list is correct within 2s",
 				rounds: 50, run: restartElsewhere},
@@ -157,7 +157,7 @@ func stops(pause time.Duration) []Scenario {
 	run := func(r *Run) error { return stop(r, pause) }
 	name := fmt.Sprintf("stop%.0f", pause.Seconds())
 	return []Scenario{
-		{Name: name, About: fmt.Sprintf("SIGSTOP of one member for %v: no failed Gets; its keys work again within 5s; p99 at most the peer timeout and 2 × the baseline; all keys served afterwards", pause), run: run},
+		{Name: name, About: fmt.Sprintf("SIGSTOP of one member for %v: no failed Gets; its keys work again within 5s, and the p99 is at most that; all keys served afterwards", pause), run: run},
 		{Name: name + "-replicas", About: fmt.Sprintf("SIGSTOP of one member for %v, with replicas=2: no failed Gets; its keys work again within 5s; p99 at most 3 × the baseline", pause), replicas: 2, steady: longSteady, run: run},
 	}
 }
@@ -182,7 +182,7 @@ func stop(r *Run, pause time.Duration) error {
 	if err := r.settle(15 * time.Second); err != nil {
 		return err
 	}
-	limit := peerTimeout + 2*r.result.Steady.P99
+	limit := silentLimit // Gets wait for the next owner, so that each key is loaded once
 	if r.scenario.replicas > 1 {
 		limit = 3 * r.result.Steady.P99
 	}
@@ -222,7 +222,7 @@ func deadSeed(r *Run) error {
 	if err := r.load.Get(r.ctx, r.target(newcomer), r.coldKey(0)); err != nil {
 		return fmt.Errorf("reading through: %w", err)
 	}
-	r.within("time to read through", time.Since(began), time.Second)
+	r.within("time to read through", time.Since(began), foundingWait+time.Second)
 	r.sleep(r.Duration / 2)
 	r.fault("start the seed")
 	if err := r.start(seed); err != nil {

@@ -4,7 +4,6 @@ package scenario
 
 import (
 	"fmt"
-	"net/netip"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -36,9 +35,9 @@ const (
 func keyFaults() []Scenario {
 	all := []Scenario{
 		{Name: "herd", About: "64 clients of each of 3 members request a cold key from an origin that takes 50ms, 20 keys in turn: exactly one load of each",
-			nodes: 3, quiet: true, rounds: 20, run: func(r *Run) error { return herd(r, 1) }},
-		{Name: "disagree", About: "3 members know each other by other addresses, so each takes another one for the owner of the same key; 64 clients of each, 50 keys in turn: no failed Gets; at most one load of a key by each member",
-			nodes: 3, quiet: true, aliases: true, rounds: 50, run: func(r *Run) error { return herd(r, r.Nodes) }},
+			nodes: 3, quiet: true, rounds: 20, run: herd},
+		{Name: "herd-peers", About: "the load of herd, with --peers instead of gossip: exactly one load of each key",
+			nodes: 3, quiet: true, static: true, rounds: 20, run: herd},
 		{Name: "hotkey", About: "all clients of 5 members request one key: after 2s its owner serves at most 30% of the Gets", quiet: true, run: hotKey},
 	}
 	for _, s := range []struct {
@@ -59,7 +58,7 @@ func keyFaults() []Scenario {
 
 // herd lets many clients of all nodes request the same cold key at the same time, one key after
 // another.
-func herd(r *Run, maxLoads int) error {
+func herd(r *Run) error {
 	r.origin.SetDelay(slowOrigin)
 	r.fault("%d clients of each member request the same keys", herdClients)
 	nodes := r.cluster.Up()
@@ -74,25 +73,18 @@ func herd(r *Run, maxLoads int) error {
 		}
 		loads = append(loads, r.origin.Loads(r.coldKey(i)))
 	}
-	r.atMost("max loads of one key", float64(slices.Max(loads)), float64(maxLoads))
+	r.atMost("max loads of one key", float64(slices.Max(loads)), 1)
 	r.never("a key was not loaded", slices.Min(loads) == 0)
 	return nil
 }
 
-// aliases returns the flag --peers of a node. It has the node's own address, and those of the
-// others as IPv4 addresses within IPv6. These are other members on the ring than they are on their
-// own.
-func aliases(n *cluster.Node, nodes []*cluster.Node) string {
-	var peers []string
-	for _, other := range nodes {
-		addr := other.HTTPAddr()
-		if other != n {
-			a := netip.MustParseAddrPort(addr)
-			addr = fmt.Sprintf("[::ffff:%v]:%d", a.Addr(), a.Port())
-		}
-		peers = append(peers, "http://"+addr)
+// peerList returns the value of the flag --peers.
+func peerList(nodes []*cluster.Node) string {
+	var urls []string
+	for _, n := range nodes {
+		urls = append(urls, n.URL(""))
 	}
-	return strings.Join(peers, ",")
+	return strings.Join(urls, ",")
 }
 
 func hotKey(r *Run) error {

@@ -25,7 +25,7 @@ const (
 	minPauseOfAll, maxPauseOfAll = 3 * time.Second, 8 * time.Second
 	// resumeSpread is the time in which they continue, one after another, as on a busy machine.
 	// If all continue in the same instant, none has to wait for another, which hides faults. It is
-	// well below peerTimeout, so no Get has a reason to give up on an owner.
+	// well below the 1.5 s after which a Get gives up on an owner.
 	resumeSpread = 500 * time.Millisecond
 
 	// starveTime is how long nodes are stopped and continued.

@@ -152,10 +152,8 @@ func (r *Run) setUp() error {
 	if err := r.start(r.cluster.Nodes()...); err != nil { // together, because most seeds must answer
 		return err
 	}
-	if !r.scenario.aliases {
-		if err := r.awaitAgreement(); err != nil {
-			return err
-		}
+	if err := r.awaitAgreement(); err != nil {
+		return err
 	}
 	r.watchers.Go(r.watchNodes)
 	r.watchers.Go(r.watchTimers)
@@ -332,8 +330,8 @@ func (r *Run) configureNodes() {
 		nodes[0].Flags = []string{"--weight", fmt.Sprint(r.scenario.weight)}
 	}
 	for _, n := range nodes {
-		if r.scenario.aliases {
-			n.Seeds, n.Flags = []string{}, []string{"--gossip", "off", "--peers", aliases(n, nodes)}
+		if r.scenario.static {
+			n.Seeds, n.Flags = []string{}, []string{"--gossip", "off", "--peers", peerList(nodes)}
 		}
 		if r.scenario.manifest {
 			n.Env = []string{"GOMEMLIMIT=" + r.sizes.GoMemory}

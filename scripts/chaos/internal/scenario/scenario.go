@@ -43,7 +43,7 @@ type Scenario struct {
 	manifest     bool     // nodes have the memory sizes of the Kubernetes manifest
 	files        int      // limits the file descriptors of each node; if zero, there is no limit
 	dns          bool     // the seed is a DNS name, and clients wait for the manifest's probe
-	aliases      bool     // there is no gossip, and each node knows the others by other addresses
+	static       bool     // there is no gossip, and each node has a list of all
 
 	// The load.
 	quiet   bool          // there is none, except for the scenario's own requests
