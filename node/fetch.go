@@ -18,9 +18,6 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// maxRefetches limits a fetch's requests to one holder, as when writes keep outdating the replies.
-const maxRefetches = 8
-
 // fetch is the state of one attempt to get a key from other members, within a fetch flight.
 //
 // Its methods use little stack, and pass large structs by pointer. Hundreds of callers wait at a
@@ -35,9 +32,9 @@ type fetch struct {
 	withheld error       // a reply that the key may exist, but cannot be read
 }
 
-// fetch asks the key's owner, and then its replicas, which answer only from their stores. If none
-// has a value, it waits for a moment for the next owner. At last it reads through. A peer whose circuit
-// breaker is open is skipped without a request: see peers.Peer.Ask.
+// fetch asks the key's owner, and then its replicas, which seldom load it. If none
+// has a value, it waits for a moment for the next owner. At last it reads through. A peer whose
+// circuit breaker is open is skipped without a request: see peers.Peer.Ask.
 func (g *Group) fetch(ctx context.Context, of *keystate.Fetch) {
 	f := fetch{Fetch: of, group: g}
 	if f.findCopy(ctx) {
@@ -125,7 +122,7 @@ func (f *fetch) passOver(why step) {
 // startOver reports whether the fetch must restart, because the key has another owner now.
 func (f *fetch) startOver(ctx context.Context) bool {
 	g := f.group
-	if f.withheld != nil || !g.awaitNextOwner(ctx, f.Since, f.view, f.Hash) {
+	if f.withheld != nil || !g.awaitNextOwner(ctx, f.Since, f.view, f.Key) {
 		return false
 	}
 	f.view, f.passed = g.members.View(), 0
@@ -140,10 +137,14 @@ const (
 	nextOwnerPoll = 50 * time.Millisecond
 )
 
-// awaitNextOwner is called after the holders of the keys with hash in v have not answered a call,
+// awaitNextOwner is called after the holders of a key in v have not answered a call,
 // which began at the time since. It waits while another owner is about to come, and reports whether
 // the call should ask again. Otherwise each member would read the keys through meanwhile.
-func (g *Group) awaitNextOwner(ctx context.Context, since time.Time, v *peers.View, hash uint64) bool {
+func (g *Group) awaitNextOwner(ctx context.Context, since time.Time, v *peers.View, key string) bool {
+	if g.cfg.Load != nil && g.loads.HasStaleValue(key) { // it may be due before the owner is excluded
+		return false
+	}
+	hash := g.space.Hash(key)
 	auth, owner := &g.node.authority, v.Owner(hash)
 	ctx, cancel := g.loads.Patience(ctx, since)
 	defer cancel()
@@ -177,11 +178,6 @@ type visit struct {
 	allowNonOwner bool      // the holder is to answer even if it does not own the key
 	deadline      time.Time // of the next request
 
-	// minVersion is the version of the write that made an earlier reply stale, or 0. The next reply
-	// must include that write, but not later ones, which are concurrent with all waiting Gets.
-	// Otherwise a key that is written continuously could never be fetched.
-	minVersion uint64
-
 	// lagged is the version of a value that the owner has loaded from a lagging origin, and is to
 	// reload. Otherwise it is 0. A higher version would let the reload replace a concurrent Set.
 	lagged uint64
@@ -190,13 +186,13 @@ type visit struct {
 	reply   message.GetReply
 }
 
-// askHolder queries one holder, with retries. It returns accept if the fetch has its outcome, and
-// tryNextHolder if the holder gave no usable reply. It returns awaitRing if it has waited for the
-// rings to converge, and the fetch must restart.
+// askHolder queries one holder. It returns accept if the fetch has its outcome, and tryNextHolder if
+// the holder gave no usable reply. It returns awaitRing if it has waited for the views to agree, and
+// the fetch must restart. Each reason to ask again applies only once.
 func (f *fetch) askHolder(ctx context.Context, holder, replica *peers.Peer) step {
 	g := f.group
 	v := visit{allowNonOwner: f.passed > 0, deadline: callerEnd(ctx, f.Deadline)}
-	for range maxRefetches {
+	for {
 		f.prepare(ctx, &v)
 		borrowing := g.near.Borrow(holder, v.allowNonOwner, &v.request)
 		if v.lagged > 0 && v.request.IsForOwner() { // so that the reload's version is past the lag
@@ -207,9 +203,7 @@ func (f *fetch) askHolder(ctx context.Context, holder, replica *peers.Peer) step
 		if d := v.reply.Declined; d != nil && d.Code == transport.Unreachable {
 			f.withheld = errorOf(d.Failure)
 		}
-		var x exchange
-		f.describe(ctx, holder, &v, &x)
-		switch nextStep(&x) {
+		switch nextStep(f.describe(ctx, &v)) {
 		case accept:
 			g.fillOutcome(f.Hash, &v.reply, &f.Outcome)
 			f.Answer.Began = loadBegan(sent, &v.reply)
@@ -223,24 +217,15 @@ func (f *fetch) askHolder(ctx context.Context, holder, replica *peers.Peer) step
 			}
 			return tryNextHolder
 		case askForReload:
-			v.lagged = x.version
-			g.node.clock.Observe(x.minVersion + uint64(g.cfg.OriginLag)) // it may run behind
+			v.lagged = v.reply.Version
+			lagEnd := g.keyState.MinVersion(f.Hash, f.Key) + uint64(g.cfg.OriginLag)
+			g.node.clock.Observe(lagEnd) // it may run behind
 		case askAgain:
-			if x.cutShort && ctx.Err() != nil {
+			if ctx.Err() != nil {
 				return tryNextHolder
 			}
-			v.retry(&x, f.Deadline)
+			v.deadline = f.Deadline
 		}
-	}
-	return tryNextHolder
-}
-
-// retry updates the visit for another request, after the exchange x.
-func (v *visit) retry(x *exchange, deadline time.Time) {
-	if x.cutShort {
-		v.deadline = deadline
-	} else {
-		v.minVersion = x.minVersion
 	}
 }
 
@@ -289,24 +274,13 @@ func (g *Group) routeTo(ctx context.Context, p *peers.Peer, deadline time.Time) 
 	return route
 }
 
-// describe summarizes the visit's last request and reply in x, as the input of nextStep.
-func (f *fetch) describe(ctx context.Context, holder *peers.Peer, v *visit, x *exchange) {
-	g := f.group
+// describe summarizes the visit's last request and reply, as the input of nextStep.
+func (f *fetch) describe(ctx context.Context, v *visit) exchange {
+	x := f.group.describeReply(f.Hash, f.Key, &v.reply)
 	x.toOwner = v.request.IsForOwner()
 	x.cutShort = v.reply.Status != message.StatusFound && f.wasCutShort(ctx, v)
-	x.describe(g, f.Hash, f.Key, &v.reply)
-	if x.outdated && v.minVersion > 0 && x.version >= v.minVersion {
-		x.outdated = g.keyState.Lagged(f.Hash, f.Key, x.version)
-	}
-	if x.outdated {
-		x.minVersion = g.keyState.MinVersion(f.Hash, f.Key)
-		// The owner applies a write before any other member, and the request was sent after that.
-		isLost := x.toOwner && x.version < v.minVersion && !x.hasLoader
-		x.writeFailed = isLost || f.hasFailed(x.minVersion, holder)
-		x.missed = x.version < v.minVersion && g.node.clock.Since(v.minVersion) > g.node.authority.Term()/4
-		x.late = f.isLate()
-		x.mayReload = f.mayAskForReload(v)
-	}
+	x.mayReload = x.lagged && f.mayAskForReload(v)
+	return x
 }
 
 // quickShare is the part of the load timeout within which a reply counts as quick.
@@ -331,31 +305,26 @@ const (
 	accept        step = iota // the reply ends the Get, even if it is an error of the origin
 	askAgain                  // send another request to the same member
 	askForReload              // the same, for a value that is loaded after the origin's lag
-	awaitRing                 // the member denies owning the key: wait for the rings to agree
+	awaitRing                 // the member denies owning the key: wait for the views to agree
 	tryNextHolder             // ask the next holder, or load the key here if none is left
 )
 
 // exchange summarizes one request and its reply. It is the only input of nextStep.
 type exchange struct {
-	status  message.Status
-	version uint64
+	status message.Status
 
 	toOwner   bool // the request was owner-only: a non-owner must decline it
 	cutShort  bool // the request may have failed only because of the caller's shorter deadline
 	hasLoader bool // this member has a Loader
-
-	// outdated is true if this member knows of a write that is newer than the reply. The fields
-	// below are set only in that case.
-	outdated    bool
-	minVersion  uint64 // the version of that write
-	writeFailed bool   // the write never reached the owner, so the reply is correct
-	missed      bool   // two replies have lacked a write that is too old to be in transit
-	late        bool   // at most half the load timeout is left, which a local load needs
-	mayReload   bool   // see fetch.mayAskForReload
+	lagged    bool // see Group.hasLagged
+	mayReload bool // the reply has lagged, and fetch.mayAskForReload holds
 }
 
 // nextStep decides what a fetch does after a reply: accept it, retry, wait, or fail over.
-func nextStep(x *exchange) step {
+//
+// A holder has all acknowledged writes of its keys. So its reply is current even if this member knows
+// of a newer write, which is then concurrent with the Get, or has failed.
+func nextStep(x exchange) step {
 	switch {
 	case x.cutShort: // callers that share the fetch must not get the first caller's timeout
 		return askAgain
@@ -363,42 +332,43 @@ func nextStep(x *exchange) step {
 		return awaitRing
 	case !x.status.IsFinal(), x.status == message.StatusNoOrigin && x.hasLoader:
 		return tryNextHolder
-	case !x.outdated, x.writeFailed:
+	case !x.lagged:
 		return accept
-	case x.version > x.minVersion && x.mayReload:
-		// The owner has a shorter OriginLag, or has missed the write. A load here would leave
-		// the members with different values, and for tags that means reloads on every Get.
+	case x.mayReload:
+		// A load here would leave the members with different values, and for tags that means
+		// reloads on every Get.
 		return askForReload
-	case x.version == 0, x.version >= x.minVersion, x.missed, x.late:
-		return tryNextHolder // another request would not help
 	}
-	return askAgain // a concurrent write has made the reply stale
+	return tryNextHolder
 }
 
-// describe fills in the fields that depend only on the reply and the key.
-func (x *exchange) describe(g *Group, hash uint64, key string, reply *message.GetReply) {
-	x.status = reply.Status
-	x.version = reply.Version
-	x.hasLoader = g.cfg.Load != nil
-	isAbsent := reply.Status == message.StatusAbsent || reply.Status == message.StatusNoOrigin
-	hasVersion := reply.Status == message.StatusFound || (isAbsent && reply.Version > 0)
-	x.outdated = hasVersion && !g.keyState.Accepts(hash, key, reply.Version)
+// describeReply returns an exchange with the fields that depend only on the reply and the key.
+func (g *Group) describeReply(hash uint64, key string, reply *message.GetReply) exchange {
+	return exchange{status: reply.Status, hasLoader: g.cfg.Load != nil, lagged: g.hasLagged(hash, key, reply)}
+}
 
-	// A load that finds nothing may invalidate the key: see propagation.Fanout.DropOutdated. Its
-	// own result cannot lag behind that invalidation.
-	if x.outdated && isAbsent {
-		x.outdated = g.keyState.MinVersion(hash, key) != hlc.PreviousWrite(reply.Version)
+// hasLagged reports whether a reply was loaded within this member's OriginLag after a write, and
+// that lag is over. An owner with a shorter OriginLag keeps such a value.
+func (g *Group) hasLagged(hash uint64, key string, reply *message.GetReply) bool {
+	if g.cfg.OriginLag == 0 || g.keyState.Accepts(hash, key, reply.Version) {
+		return false
+	}
+	written := g.keyState.MinVersion(hash, key)
+	switch reply.Status {
+	case message.StatusFound:
+		return reply.Version > written
+	case message.StatusAbsent:
+		// A load that finds nothing may invalidate the key: see propagation.Fanout.DropOutdated.
+		// Its own result cannot lag behind that invalidation.
+		return reply.Version > written && hlc.PreviousWrite(reply.Version) != written
+	default:
+		return false
 	}
 }
 
 // accepts reports whether a reply ends the key's Get, so that no retry or failover is needed.
 func (g *Group) accepts(hash uint64, key string, reply *message.GetReply) bool {
-	if reply.Status == message.StatusFound {
-		return g.keyState.Accepts(hash, key, reply.Version)
-	}
-	var x exchange
-	x.describe(g, hash, key, reply)
-	return nextStep(&x) == accept
+	return nextStep(g.describeReply(hash, key, reply)) == accept
 }
 
 // fillOutcome converts a final reply into *out, which must be the zero Outcome on entry.
@@ -466,15 +436,6 @@ func (f *fetch) wasCutShort(ctx context.Context, v *visit) bool {
 	// the fetch's later deadline may succeed.
 	isOverloaded := v.reply.Declined != nil && v.reply.Declined.Code == transport.Overloaded
 	return isOverloaded && left < v.deadline.Sub(f.Began)/2
-}
-
-// hasFailed reports whether the write with this version, which p's reply lacks, must have failed,
-// so that the reply is correct. An owner receives each successful write.
-// But if an owner dies during propagation, some members may have a write that the next owner lacks.
-func (f *fetch) hasFailed(version uint64, p *peers.Peer) bool {
-	n := f.group.node
-	isOwner := f.group.members.View().Owner(f.Hash) == p
-	return isOwner && n.clock.Since(version) > keystate.MinVersionFor
 }
 
 // expired returns an error if ctx has ended or the fetch's deadline, the parameter until, has

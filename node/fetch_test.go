@@ -1,46 +1,27 @@
 package node_test
 
 import (
-	"context"
 	"testing"
 
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
-func TestFetchKeepsLoadAfterBecomingOwner(t *testing.T) {
+// A write that the owner lacks has not been acknowledged, as when an earlier owner died during it.
+func TestFetchAcceptsAReplyThatLacksAFailedWrite(t *testing.T) {
 	nodes := nodetest.Start(t, 2)
-	load := func(context.Context, string) (node.Value, error) { return node.Value{}, nil }
-	g := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: load})[0]
-	key := ownedBy(nodes[1], "scores", 1)[0]
-	atFetch := g.View()
-	if !g.KeepsBriefly(atFetch, key) {
-		t.Error("a member keeps a key whose owner does not answer")
-	}
-	if err := nodes[1].Leave(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	nodetest.WaitAgreed(t, nodes[0])
-	if g.KeepsBriefly(atFetch, key) {
-		t.Error("the new owner would load the key again")
-	}
-}
-
-func TestAFetchGivesUpOnAnOwnerThatHasMissedAWrite(t *testing.T) {
-	nodes := nodetest.Start(t, 2)
-	load := func(context.Context, string) (node.Value, error) { return node.Value{}, nil }
-	groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: load})
+	groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
 	reader, owner := groups[0], groups[1]
 	key := ownedBy(nodes[1], "scores", 1)[0]
-	if err := owner.Set(t.Context(), key, node.Value{Data: []byte("old")}); err != nil {
+	if err := owner.Set(t.Context(), key, node.Value{Data: []byte("v")}); err != nil {
 		t.Fatal(err)
 	}
-	reader.InvalidateHereLongAgo(key)
+	reader.InvalidateHere(key)
 
-	if v, err := reader.Get(t.Context(), key); err != nil || v.String() == "old" {
+	if v, err := reader.Get(t.Context(), key); err != nil || v.String() != "v" {
 		t.Errorf("Get = %q, %v", v, err)
 	}
-	if served := owner.Stats().Served; served > 2 {
-		t.Errorf("the owner was asked %d times, want at most 2", served)
+	if values, err := reader.GetMany(t.Context(), []string{key}); err != nil || values[key].String() != "v" {
+		t.Errorf("GetMany = %q, %v", values, err)
 	}
 }

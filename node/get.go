@@ -173,18 +173,12 @@ func (g *Group) takeHit(key string, v *visibility.Verdict, a *keystate.Answer) (
 	if !g.members.View().Owns(hash) {
 		return v.Stage == expiry.Due, false
 	}
-	return true, g.needsRefresh(hash, key, a, 0)
+	return true, g.needsRefresh(hash, key, a)
 }
 
-// needsRefresh reports whether a due or stale value should be refreshed now. The rate parameter is
-// the key's requests per second, or 0 if the rate meter has not recorded this Get yet.
-func (g *Group) needsRefresh(hash uint64, key string, a *keystate.Answer, rate float64) bool {
-	return g.loads.NeedsRefresh(hash, key, a, func() float64 {
-		if rate > 0 {
-			return rate
-		}
-		return g.rates.Observe(hash, time.Now())
-	})
+// needsRefresh reports whether a due or stale value should be refreshed now.
+func (g *Group) needsRefresh(hash uint64, key string, a *keystate.Answer) bool {
+	return g.loads.NeedsRefresh(hash, key, a, func() float64 { return g.rates.Observe(hash, time.Now()) })
 }
 
 // miss gets a key after a store miss. It joins or starts the key's load if this node is the owner,

@@ -199,7 +199,7 @@ func (l *multiGet) askNext(ctx context.Context, b *batch) {
 	if g := l.group; len(b.items) > 0 {
 		first := b.items[0].flight.Hash()
 		isExhausted := tried >= len(holdersToAsk(v, nil, first))
-		if !g.members.View().HasSamePlacement(v) || (isExhausted && g.awaitNextOwner(ctx, l.since, v, first)) {
+		if !g.members.View().HasSamePlacement(v) || (isExhausted && g.awaitNextOwner(ctx, l.since, v, b.keys[0])) {
 			v, tried = g.viewForReads(ctx, l.since), 0
 		}
 	}

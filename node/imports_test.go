@@ -30,11 +30,10 @@ var mustNotReach = map[string]string{
 	"internal/hook":    `^node`,
 	"internal/setting": `^node`,
 
-	// The state machines of package tenure know nothing of each other.
-	"node/internal/tenure/missed":    `tenure/(ownership|quorum|strays)`,
-	"node/internal/tenure/ownership": `tenure/(missed|quorum|strays)`,
-	"node/internal/tenure/quorum":    `tenure/(missed|ownership|strays)`,
-	"node/internal/tenure/strays":    `tenure/(missed|ownership|quorum)`,
+	"membership/view":          `^(lru|transport|node)|^membership$|^net$|hashicorp|zerolog`,
+	"node/internal/authority":  `^lru|^node/internal/(handoff|keystate|load|message|nearcache|order|propagation|snapshot|visibility)`,
+	"node/internal/visibility": `^node/internal/(handoff|load|order|propagation|snapshot)`,
+	"node/internal/load":       `^node/internal/(handoff|order|propagation|snapshot)`,
 }
 
 func TestPackagesImportOnlyWhatTheyMay(t *testing.T) {

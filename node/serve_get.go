@@ -18,7 +18,7 @@ import (
 )
 
 // peerGet answers another member's Get, from this node's store or by a load. It never waits for a
-// fetch, so nodes whose rings differ cannot wait for each other.
+// fetch, so nodes whose views differ cannot wait for each other.
 type peerGet struct {
 	group *Group
 	message.Get
@@ -89,10 +89,7 @@ func appendIndices(indices []int, keys []string) []int {
 // retain key. It sets the same fields on each call, so the caller can reuse reply.
 func (p *peerGet) answerEntry(hash uint64, key string, v *visibility.Verdict, reply *message.GetReply) bool {
 	g, e := p.group, &v.Entry
-	if e.Absent || v.Stage >= expiry.Stale {
-		return false
-	}
-	if v.Moved {
+	if e.Absent || v.Stage >= expiry.Stale || v.Moved {
 		return false
 	}
 	reply.From = v.From
@@ -103,7 +100,7 @@ func (p *peerGet) answerEntry(hash uint64, key string, v *visibility.Verdict, re
 	if v.Stage == expiry.Due || e.Mark != 0 { // rare, so the conversion is off the common path
 		var a keystate.Answer
 		v.Answer(&a)
-		if a.Due && g.needsRefresh(hash, key, &a, 0) { // refreshing needs Serve's context
+		if a.Due && g.needsRefresh(hash, key, &a) { // refreshing needs Serve's context
 			return false
 		}
 		reply.TTL = a.TTL
@@ -175,8 +172,10 @@ func (p *peerGet) answer(ctx context.Context, key string) message.GetReply {
 	}
 	a, held := g.store.Lookup(key)
 	var err error
+	// A replica reads through in place of its owner, so that its stale value can replace an error.
+	hasFallback := !held && !p.IsForOwner() && g.cfg.Load != nil && g.loads.HasStaleValue(key)
 	switch {
-	case p.isMisdirected(hash):
+	case p.isMisdirected(hash) && !hasFallback:
 		return message.DeclineAsNotOwner(g.node.name)
 	case !held:
 		a, err = g.loads.LoadKey(ctx, p.waitingSince(), hash, key, true)
@@ -189,7 +188,7 @@ func (p *peerGet) answer(ctx context.Context, key string) message.GetReply {
 		if !errors.Is(newer.Err, load.ErrReloaded) {
 			a, err = newer.Answer, newer.Err
 		}
-	case a.MayNeedRefresh() && g.needsRefresh(hash, key, &a, 0):
+	case a.MayNeedRefresh() && g.needsRefresh(hash, key, &a):
 		g.loads.Refresh(ctx, key)
 	}
 	reply := p.replyWith(hash, key, &a, err)
@@ -197,8 +196,7 @@ func (p *peerGet) answer(ctx context.Context, key string) message.GetReply {
 	return reply
 }
 
-// isMisdirected reports whether this node does not own a key. As a replica, it answers only what
-// answerEntry can.
+// isMisdirected reports whether this node does not own a key.
 func (p *peerGet) isMisdirected(hash uint64) bool {
 	v := p.group.members.View()
 	return !v.IsMember || v.Ring.Len() == 0 || !v.Owns(hash)

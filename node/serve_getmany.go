@@ -149,7 +149,7 @@ func (m *peerGetMany) sortMissing(ctx context.Context, missing []int) (cold, oth
 		case !held || a.Version <= m.NewerThan:
 			cold = append(cold, i)
 			continue
-		case a.MayNeedRefresh() && g.needsRefresh(hash, key, &a, 0):
+		case a.MayNeedRefresh() && g.needsRefresh(hash, key, &a):
 			due = append(due, key)
 		}
 		others = append(others, i)

@@ -3,43 +3,73 @@ package integration_test
 import (
 	"context"
 	"fmt"
-	"slices"
-	"sync/atomic"
+	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
-	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
-func TestFetchTriesStoppedPeerOnceAndLoadsOnce(t *testing.T) {
+func TestKeysOfAStoppedOwnerAreLoadedOnceAndHandedBack(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, stopped := s.fixedPeers(4)
 		o := echo()
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load, HotTTL: -1})
 		keys := ownedBy(nodes[3], "scores", 100)
 		stopped.stop()
-		for _, g := range groups[:3] {
-			mustEcho(t, g, keys)
-			if n := sent(g)["no-reply"]; n == 0 || n > 4 {
-				t.Errorf("%d requests of a node had no reply, want one or two and some probes", n)
+		inParallel(groups[:3], func(g *node.Group) {
+			for _, key := range keys {
+				wantGet(t, g, key, key)
 			}
-		}
-		if n := o.calls.Load(); n != int64(len(keys)) {
-			t.Errorf("%d loads of %d keys whose owner is stopped", n, len(keys))
-		}
-		stopped.resume()
-		// The first node must not hold the key: it does if it owns the key next.
-		key := keys[slices.IndexFunc(keys, func(key string) bool {
-			return nodes[0].Owners("scores", key, 2)[1].Name != nodes[0].Self().Name
-		})]
-		waitFor(t, "the owner is asked again", func() bool {
-			before := groups[3].Stats().Served
-			mustGet(t, groups[0], key, key)
-			return groups[3].Stats().Served > before
 		})
+		stopped.resume()
+		waitFor(t, "the owner holds its keys", func() bool { return groups[3].Stats().Owned.Entries == len(keys) })
+		mustEcho(t, groups[3], keys)
+		if n := o.calls.Load(); n != int64(len(keys)) {
+			t.Errorf("%d loads of %d keys whose owner was stopped", n, len(keys))
+		}
+	})
+}
+
+func TestGetsWaitForTheExclusionOfADeadOwnerAndLoadOnce(t *testing.T) {
+	for _, isSilent := range []bool{false, true} {
+		onSite(t, func(t *testing.T, c *site) {
+			all, o := c.cluster(3), echo()
+			groups := nodetest.Group(t, nodesOf(all), "scores", node.GroupConfig{Load: o.load})
+			keys := ownedBy(all[2].Node, "scores", 20)
+			if isSilent {
+				c.isolate(all[2])
+			}
+			crash(all[2])
+			inParallel(groups[:2], func(g *node.Group) {
+				var many sync.WaitGroup
+				many.Go(func() { wantMany(t, g, keys[10:]) })
+				inParallel(keys[:10], func(key string) { wantGet(t, g, key, key) })
+				many.Wait()
+			})
+			mustEcho(t, groups[0], keys)
+			if n := o.calls.Load(); n != int64(len(keys)) {
+				t.Errorf("silent: %v; %d loads of %d keys", isSilent, n, len(keys))
+			}
+		})
+	}
+}
+
+func TestGetWithAShortDeadlineReadsADeadOwnersKeyThrough(t *testing.T) {
+	onSite(t, func(t *testing.T, c *site) {
+		all, o := c.cluster(3), numbered()
+		g := nodetest.Group(t, nodesOf(all), "scores", node.GroupConfig{Load: o.load})[0]
+		key := ownedBy(all[2].Node, "scores", 1)[0]
+		crash(all[2])
+		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+		defer cancel()
+		if v, err := g.Get(ctx, key); err != nil || v.String() != "1" {
+			t.Errorf("Get = %q, %v", v, err)
+		}
+		if values, err := g.GetMany(ctx, []string{key}); err != nil || values[key].String() != "2" {
+			t.Errorf("GetMany = %q, %v", values, err)
+		}
 	})
 }
 
@@ -64,27 +94,6 @@ func TestFetchIsAnsweredByReplicasForAStoppedOwner(t *testing.T) {
 		}
 		if n := sent(groups[0])["no-reply"]; n > 2 {
 			t.Errorf("%d requests to the stopped owner were waited for to the end", n)
-		}
-	})
-}
-
-func TestFetchOnIsolatedNodeDoesNotOwnPeerKeys(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes, stoppers := s.stoppablePeers(4)
-		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load})
-		for _, s := range stoppers[1:3] {
-			s.stop()
-		}
-		// When the keys of nodes[1] are loaded, nodes[2] is not yet known to fail.
-		for i := range 2 {
-			mustEcho(t, groups[0], ownedBy(nodes[i+1], "scores", 30))
-		}
-		before := groups[0].Stats().Owned.Entries
-		for _, n := range nodes[1:3] {
-			mustEcho(t, groups[0], ownedBy(n, "scores", 90)[30:])
-		}
-		if s := groups[0].Stats(); s.Owned.Entries != before || s.Hot.Entries == 0 {
-			t.Errorf("with most peers out of reach, it keeps %d more entries as its own, and %d for a moment", s.Owned.Entries-before, s.Hot.Entries)
 		}
 	})
 }
@@ -114,34 +123,6 @@ func TestFetchHedgesWithFewExtraRequests(t *testing.T) {
 		fetched := after.Gets[node.SourcePeer] - before.Gets[node.SourcePeer]
 		if more := hops() - hopsBefore - fetched; more > fetched/50+64 {
 			t.Errorf("%d requests beside %d Gets from peers", more, fetched)
-		}
-	})
-}
-
-func TestFetchHandsOffValuesToRecoveredPeer(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes, stopped := s.fixedPeers(3)
-		o := echo()
-		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load, HotTTL: -1})
-		all := ownedBy(nodes[2], "scores", 5000)
-		keys, others := all[:100], all[100:]
-		stopped.stop()
-		mustEcho(t, groups[0], keys)
-		stopped.resume()
-		waitFor(t, "the owner holds what was loaded in its place", func() bool {
-			for _, g := range groups[:2] { // a request to the owner starts the hand-over
-				mustGet(t, g, others[0], others[0])
-				others = others[1:]
-			}
-			return !slices.ContainsFunc(keys, func(key string) bool {
-				_, held := hook.Of(groups[2]).Held(key)
-				return !held
-			})
-		})
-		mustEcho(t, groups[2], keys)
-		// The owner may still find requests whose senders have given up, and load for them.
-		if n := o.calls.Load(); n > int64(5000-len(others))+10 {
-			t.Errorf("%d loads of %d keys", n, 5000-len(others))
 		}
 	})
 }
@@ -201,26 +182,4 @@ func TestFetchFailsOverFromDeadOwner(t *testing.T) {
 			})
 		})
 	}
-}
-
-func TestFetchExpiresValueLoadedForLiveOwner(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes, stoppers := s.startStoppable(2)
-		var state atomic.Value
-		state.Store("old")
-		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: func(context.Context, string) (node.Value, error) {
-			return node.Value{Data: []byte(state.Load().(string))}, nil
-		}})
-		key := ownedBy(nodes[0], "scores", 1)[0]
-		synctest.Wait()
-		seeAll(nodes[1]) // its view stays, whatever its checks find
-		stoppers[0].stop()
-		mustGet(t, groups[1], key, "old")
-		state.Store("new")
-		mustRemove(t, groups[0], key)
-		mustGet(t, groups[1], key, "old") // it cannot reach the owner
-		time.Sleep(node.DefaultHotTTL + time.Second/3)
-		synctest.Wait() // a Get that overlaps a sweep may serve the stray that the sweep drops
-		mustGet(t, groups[1], key, "new")
-	})
 }

@@ -3,7 +3,6 @@ package integration_test
 import (
 	"context"
 	"errors"
-	"maps"
 	"net/netip"
 	"strconv"
 	"sync"
@@ -54,58 +53,24 @@ func TestFetchSkipsMemberWithoutGroup(t *testing.T) {
 	})
 }
 
-// It neither hangs nor is forwarded twice.
-func TestFetchTerminatesIfRingsDiffer(t *testing.T) {
+// One member learns of each view late, so the members disagree about the owners for a while.
+func TestFetchLoadsOnceWhileViewsDiffer(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(2)
-		o := &origin{answer: func(ctx context.Context, key string) (node.Value, error) {
-			return node.Value{Data: []byte(key)}, sleep(ctx, time.Millisecond)
-		}}
-		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load, HotTTL: -1})
-		// Each node takes the other one for the owner of all keys.
-		seeRing(nodes[0], nodes[1])
-		seeRing(nodes[1], nodes[0])
-		keys := testKeys(100)
-		began := time.Now()
-		var all sync.WaitGroup
-		for _, g := range groups {
-			for range 8 {
-				all.Go(func() {
-					for _, key := range keys {
-						wantGet(t, g, key, key)
-					}
-				})
-			}
-		}
-		if all.Wait(); time.Since(began) > 2*time.Second {
-			t.Errorf("the Gets have taken %v: they waited for the rings to agree again and again", time.Since(began))
-		}
-		if n := o.calls.Load(); n > int64(2*len(keys)) {
-			t.Errorf("%d loads of %d keys on 2 nodes that each load for the other", n, len(keys))
-		}
-
-		// If the keys are got one by one, it is known which requests are made: node 1 refuses, is
-		// asked again in place of the owner, peeks at node 0, and then loads.
-		asked, peeked, loads := sent(groups[0]), sent(groups[1]), o.calls.Load()
-		for i := range keys {
-			key := "other:" + strconv.Itoa(i)
-			mustGet(t, groups[0], key, key)
-		}
-		want := uint64(len(keys))
-		if n := sent(groups[0])["ok"] - asked["ok"]; n != want {
-			t.Errorf("node 0 asked %d times for %d keys", n, want)
-		}
-		if n := sent(groups[1])["not-cached"] - peeked["not-cached"]; n != want {
-			t.Errorf("node 1 peeked %d times for %d keys", n, want)
-		}
-		asked["ok"] += want
-		asked["not-cached"] += want
-		peeked["not-cached"] += want
-		if now := [2]map[string]uint64{sent(groups[0]), sent(groups[1])}; !maps.Equal(now[0], asked) || !maps.Equal(now[1], peeked) {
-			t.Errorf("more was sent than that: %v, want %v and %v", now, asked, peeked)
-		}
-		if n := o.calls.Load() - loads; n != int64(want) {
-			t.Errorf("%d loads of %d keys", n, want)
+		nodes, o := s.start(3), echo()
+		cfg := node.GroupConfig{Load: o.load, HotTTL: -1}
+		groups := nodetest.Group(t, nodes[:2], "scores", cfg)
+		s.delayRequestsTo(nodes[1], 20*time.Millisecond)
+		var keys atomic.Int64
+		stop := every(2*time.Millisecond, func() {
+			key := strconv.FormatInt(keys.Add(1), 10)
+			inParallel(groups, func(g *node.Group) { wantGet(t, g, key, key) })
+		})
+		time.Sleep(50 * time.Millisecond)
+		newGroup(t, nodes[2], "scores", cfg)
+		time.Sleep(200 * time.Millisecond)
+		stop()
+		if n := o.calls.Load(); n != keys.Load() {
+			t.Errorf("%d loads of %d keys", n, keys.Load())
 		}
 	})
 }
@@ -156,7 +121,7 @@ func TestFetchContinuesForRemainingCallers(t *testing.T) {
 // The key is written so often that each reply of its owner is outdated when it arrives.
 func TestGetSucceedsUnderConstantWritesOnSlowNetwork(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(2, broadcasting)
+		nodes := s.start(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load, LoadTimeout: 4 * time.Second, HotTTL: -1})
 		key := ownedBy(nodes[1], "scores", 1)[0]
 		mustGet(t, groups[0], key, key)

@@ -136,51 +136,22 @@ func TestGetWorksWithTTLsOfAnyLength(t *testing.T) {
 // vain.
 func TestGetWithoutOriginFindsValueOnPreviousOwner(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(5)
-		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
-		keys := ownedBy(nodes[0], "scores", 200)
-		for _, key := range keys {
-			mustSet(t, groups[0], key, key)
+		nodes := s.start(3)
+		g, keys := withoutHandoff(t, nodes, node.GroupConfig{})
+		for _, key := range ownedBy(nodes[0], "scores", 200) {
+			mustMiss(t, g, key)
 		}
-		// The previous owner becomes the last holder, so that only the previous ring leads to it.
-		previous := nodes[0].Self().Name
-		seeHeavy(nodes[1], nodes[1:]...)
-		isElsewhere := func(key string) bool {
-			owners := nodes[1].Owners("scores", key, len(nodes))
-			return owners[0].Name != nodes[1].Self().Name || owners[len(nodes)-1].Name != previous
-		}
-		if keys = slices.DeleteFunc(keys, isElsewhere); len(keys) == 0 {
-			t.Fatal("no key has moved: the test shows nothing")
-		}
-		for _, key := range slices.DeleteFunc(testKeys(1000), isElsewhere) {
-			if _, err := groups[1].Get(t.Context(), key); !errors.Is(err, node.ErrNotFound) {
-				t.Fatalf("got %v for a key that nobody has, want ErrNotFound", err)
-			}
-		}
-		mustEcho(t, groups[1], keys)
+		mustEcho(t, g, keys)
 	})
 }
 
-// A member needs minutes to hand over gigabytes, and those of a static list do not say when they
-// are done.
+// A member needs minutes to hand over gigabytes.
 func TestGetAsksPreviousOwnersDuringHandoff(t *testing.T) {
-	for size, asked := range map[int64]bool{64 << 20: false, 4 << 30: true} {
-		simulate(t, func(t *testing.T, s simulation) {
-			nodes := s.start(2, broadcasting)
-			o := echo()
-			groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load, MaxBytes: size})
-			key := ownedBy(nodes[1], "scores", 1)[0]
-			handoffOf(nodes[0]).Stop()
-			seeRing(nodes[0], nodes[0])
-			mustGet(t, groups[0], key, key)
-			seeAll(nodes[0])
-			pauseFor(time.Minute)
-			mustGet(t, groups[1], key, key)
-			if n := o.calls.Load(); (n == 1) != asked {
-				t.Errorf("%d loads with groups of %d bytes", n, size)
-			}
-		})
-	}
+	simulate(t, func(t *testing.T, s simulation) {
+		g, keys := withoutHandoff(t, s.start(2), node.GroupConfig{Load: nothing})
+		pauseFor(2 * time.Minute)
+		mustEcho(t, g, keys)
+	})
 }
 
 func TestGetOnJoinerAsksPreviousOwnersBeforeOrigin(t *testing.T) {
@@ -265,7 +236,6 @@ func TestGetLoadsOnceUnderConstantRemovals(t *testing.T) {
 		}}
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load})
 		key := ownedBy(nodes[0], "scores", 1)[0]
-		endWarming()
 		var answered atomic.Bool
 		var remover sync.WaitGroup
 		remover.Go(func() {
@@ -332,14 +302,15 @@ func TestGetsOfAScanLeaveTheHotSetOfAClusterAlone(t *testing.T) {
 // not nil, because JSON would turn nil into null.
 func TestGetResultHasNoSpareCapacityAndIsNeverNil(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(3)
+		nodes := s.start(4)
 		load := func(_ context.Context, key string) (node.Value, error) {
 			if strings.HasPrefix(key, "empty") {
 				return node.Value{}, nil
 			}
 			return node.Value{Data: append(make([]byte, 0, 1000), key...)}, nil
 		}
-		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: load, MaxKeyBytes: 64 << 10})
+		cfg := node.GroupConfig{Load: load, MaxKeyBytes: 64 << 10}
+		groups := nodetest.Group(t, nodes[:3], "scores", cfg)
 		client := s.client(node.ClientConfig{Server: nodes[0].Self().HTTPAddr})
 		keys := []string{strings.Repeat("long", 8<<10)} // so long that it is sent in plain HTTP
 		for i := range 30 {
@@ -381,7 +352,8 @@ func TestGetResultHasNoSpareCapacityAndIsNeverNil(t *testing.T) {
 				}
 			}
 			if round == 10 { // from now on, previous owners are asked
-				seeRing(nodes[1], nodes[1])
+				handoffOf(nodes[0]).Stop()
+				newGroup(t, nodes[3], "scores", cfg)
 			}
 		}
 	})

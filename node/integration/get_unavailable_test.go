@@ -3,7 +3,6 @@ package integration_test
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net"
 	"net/http"
 	"slices"
@@ -85,7 +84,6 @@ func TestGetReportsNoFalseMissWhileMajorityStalls(t *testing.T) {
 		mustSetAll(t, groups[0], keys, "v")
 		stoppers[1].stop()
 		stoppers[2].stop()
-		seeAll(nodes[0]) // so they stay on its ring
 		inParallel(keys, func(key string) {
 			if _, err := groups[0].Get(t.Context(), key); err != nil {
 				wantUnknown(t, key, err)
@@ -106,32 +104,21 @@ func TestGetFailsWhileAllHoldersAreUnresponsive(t *testing.T) {
 		nodes, stoppers := s.stoppablePeers(3)
 		groups := nodetest.Group(t, nodes, "scores", twoReplicas)
 		key := ownedInOrder([]*node.Node{nodes[1], nodes[2], nodes[0]}, "scores")
-		own := ownedBy(nodes[0], "scores", 1)[0]
 		mustSet(t, groups[0], key, "v")
-		mustSet(t, groups[0], own, "v")
-		endWarming()
 		stoppers[1].stop()
 		stoppers[2].stop()
 
 		ctx, g := t.Context(), groups[0]
 		_, err := g.Get(ctx, key)
-		want := []string{nodes[1].Self().Name, nodes[2].Self().Name}
-		slices.Sort(want)
-		if missed, ok := errors.AsType[*node.UnreachableError](err); !ok || !slices.Equal(missed.Members, want) {
-			t.Errorf("Get: %v, want an UnreachableError that names %v", err, want)
-		}
-		values, err := g.GetMany(ctx, []string{own, key})
-		wantUnknown(t, "GetMany", err)
-		if len(values) != 1 || !slices.Equal(failedKeys(t, err), []string{key}) {
-			t.Errorf("GetMany = %v, %v, want one value, and an error for %s", values, err, key)
-		}
+		wantUnknown(t, "Get", err)
+		wantUnknown(t, "GetMany", second(g.GetMany(ctx, []string{key})))
 		wantUnknown(t, "GetItem", second(g.GetItem(ctx, key)))
 		wantUnknown(t, "Typed.Get", second(node.NewTyped(g, node.JSON[int]()).Get(ctx, key)))
 
 		client := s.client(node.ClientConfig{Server: nodes[0].Self().HTTPAddr})
 		wantUnknown(t, "Client.Get", second(client.Get(ctx, "scores", key)))
 		wantUnknown(t, "Client.GetItem", second(client.GetItem(ctx, "scores", key)))
-		wantUnknown(t, "Client.GetMany", second(client.GetMany(ctx, "scores", []string{own, key})))
+		wantUnknown(t, "Client.GetMany", second(client.GetMany(ctx, "scores", []string{key})))
 
 		web := http.Client{Transport: &http.Transport{DialContext: s.dial, DisableKeepAlives: true}}
 		request, _ := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+nodes[0].Self().HTTPAddr+"/_gocache/scores/"+key, nil)
@@ -151,11 +138,6 @@ func TestGetFailsWhileAllHoldersAreUnresponsive(t *testing.T) {
 		if misses := stats.PeerLoads + stats.Gets[node.SourceOrigin]; stats.UnavailableGets != 8 || misses != 0 {
 			t.Errorf("%d unavailable Gets and %d misses are counted, want 8 and 0", stats.UnavailableGets, misses)
 		}
-
-		if err := nodes[0].SetPeers("http://" + nodes[0].Self().HTTPAddr); err != nil {
-			t.Fatal(err)
-		}
-		mustMiss(t, g, key)
 	})
 }
 
@@ -168,7 +150,6 @@ func TestGetMissesOnceTheCrashedHoldersHaveLeftTheRing(t *testing.T) {
 		g := pods[0].group("scores")
 		mustSet(t, g, key, "v")
 		f.crash(pods[1], pods[2])
-		wantUnknown(t, "Get", second(g.Get(t.Context(), key)))
 		waitFor(t, "they have left the ring", func() bool { return len(pods[0].Owners("scores", key, 3)) == 1 })
 		mustMiss(t, g, key)
 	})
@@ -197,59 +178,23 @@ func TestGetMissesIfOneHolderAnswersOrNoReplicas(t *testing.T) {
 	}
 }
 
-// The former holder is unresponsive.
-func TestGetFailsOnNewHolderUntilHandoff(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes, stoppers := s.startStoppable(3)
-		groups := nodetest.Group(t, nodes, "scores", twoReplicas)
-		key := ownedInOrder(nodes, "scores")
-		mustSet(t, groups[0], key, "v")
-		endWarming()
-		stoppers[1].stop()
-		seeGone(nodes[2], nodes[0])
-		stoppers[0].stop()
-		wantUnknown(t, "Get", second(groups[2].Get(t.Context(), key)))
-		stoppers[1].resume()
-		awaitValue(t, groups[2], key)
-	})
-}
-
-// The former holders are unresponsive.
+// The former holder is unresponsive, and not yet excluded.
 func TestGetAndUpdateFailOnJoinerWithoutHolders(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
-		nodes, stoppers := s.startMutable(3)
-		cfg := twoReplicas
-		cfg.LoadTimeout = 5 * time.Second
-		groups := nodetest.Group(t, nodes[1:], "scores", cfg)
-		key := ownedInOrder(nodes, "scores")
-		mustSet(t, groups[0], key, "v")
-		endWarming()
-		stoppers[1].stop()
-		stoppers[2].stop()
-		seeAll(nodes[0]) // so they stay on its ring
-		g := nodetest.Group(t, nodes[:1], "scores", cfg)[0]
-		wantUnknown(t, "Get", second(g.Get(t.Context(), key)))
-		inParallel([]node.Update{{Op: node.Add, Data: []byte("other")}, {Op: node.Touch}, count(1)}, func(u node.Update) {
-			wantUnknown(t, fmt.Sprint("Update ", u.Op), second(g.Update(t.Context(), key, u)))
-		})
-		stoppers[1].resume()
-		stoppers[2].resume()
-		awaitValue(t, g, key)
-	})
-}
-
-func TestGetFailsIfJournalsExceedLoadTimeout(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes, stoppers := s.startStoppable(2)
+		nodes, stoppers := s.startStoppable(3)
 		cfg := twoReplicas
 		cfg.LoadTimeout = 500 * time.Millisecond
-		g := nodetest.Group(t, nodes, "scores", cfg)[0]
-		key := ownedInOrder(nodes, "scores")
-		mustSet(t, g, key, "v")
+		g, keys := withoutHandoff(t, nodes, cfg)
 		stoppers[1].stop()
-		s.wake(nodes[0], time.Hour)
-		wantUnknown(t, "Get", second(g.Get(t.Context(), key)))
-		awaitValue(t, g, key)
+		wantUnknown(t, "Get", second(g.Get(t.Context(), keys[0])))
+		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+		defer cancel()
+		if _, err := g.Update(ctx, keys[0], node.Update{Op: node.Add}); err == nil {
+			t.Error("a key that exists was added")
+		}
+		stoppers[1].resume()
+		time.Sleep(time.Second)
+		mustEcho(t, g, keys)
 	})
 }
 
@@ -265,26 +210,5 @@ func TestGetFailsWhileKeyIsInPendingSnapshot(t *testing.T) {
 		mustMiss(t, m.g, "deleted")
 		time.Sleep(time.Minute) // the other member may never return
 		mustMiss(t, m.g, "kept")
-	})
-}
-
-func TestGetFailsIfHiddenEntryIsMissingOnOwner(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes, stoppers := s.startStoppable(3)
-		groups := nodetest.Group(t, nodes, "scores", twoReplicas)
-		key := ownedInOrder(nodes, "scores")
-		mustSet(t, groups[0], key, "v")
-		endWarming()
-		evict(groups[0], key)
-		stoppers[2].stop()
-		s.wake(nodes[1], time.Hour)
-		inParallel([]bool{false, true}, func(many bool) {
-			if many {
-				wantUnknown(t, "GetMany", second(groups[1].GetMany(t.Context(), []string{key})))
-			} else {
-				wantUnknown(t, "Get", second(groups[1].Get(t.Context(), key)))
-			}
-		})
-		awaitValue(t, groups[1], key)
 	})
 }

@@ -96,8 +96,7 @@ func TestGetManyAbandonedCallsShareNoMemory(t *testing.T) {
 	})
 }
 
-// Writes may be missing the node, so what other callers began to fetch earlier must be fetched
-// again.
+// Without a lease on copies, what other callers began to fetch earlier must be fetched again.
 func TestGetManyFetchesAgainWithOneRequest(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
@@ -108,7 +107,6 @@ func TestGetManyFetchesAgainWithOneRequest(t *testing.T) {
 		wantMany(t, groups[0], keys)
 		const roundTrip = 100 * time.Millisecond
 		s.net.Shape(func(simnet.Path) simnet.Link { return simnet.Link{Delay: roundTrip / 2} })
-		s.wake(nodes[0], time.Hour)
 		var other sync.WaitGroup
 		other.Go(func() { wantMany(t, groups[0], keys) })
 		defer other.Wait()
@@ -130,7 +128,6 @@ func TestGetManyOfSmallValuesWaitsForNoOtherFetch(t *testing.T) {
 		wantMany(t, groups[0], keys)
 		const roundTrip = 10 * time.Millisecond
 		s.net.Shape(func(simnet.Path) simnet.Link { return simnet.Link{Delay: roundTrip / 2} })
-		s.wake(nodes[0], time.Hour)
 		var other sync.WaitGroup
 		other.Go(func() { wantMany(t, groups[0], keys) })
 		defer other.Wait()
@@ -160,7 +157,7 @@ func TestGetManyFailsOverFromStoppedOwner(t *testing.T) {
 			if err != nil || len(found) != len(keys) {
 				t.Errorf("found %d of %d: %v", len(found), len(keys), err)
 			}
-			if most := []time.Duration{3 * time.Second, time.Second}[round]; time.Since(began) > most {
+			if most := []time.Duration{5 * time.Second, time.Second}[round]; time.Since(began) > most {
 				t.Errorf("round %d took %v, more than %v", round, time.Since(began), most)
 			}
 		}
@@ -175,7 +172,6 @@ func TestGetManyAsksEachOwnerOnce(t *testing.T) {
 		nodes := s.start(4)
 		o := echo()
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load, HotTTL: -1})
-		endWarming()
 		keys := testKeys(500)
 		for range 2 { // the store is empty at first, and then has the keys
 			before := requests(groups[0])
@@ -269,7 +265,6 @@ func TestGetManySplitsLargeValuesIntoSeveralRequests(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {
 				nodes := s.start(2)
 				g := nodetest.Group(t, nodes, "scores", c.cfg)[0]
-				endWarming()
 				keys := ownedBy(nodes[1], "scores", 1+2*c.callers*keysEach)
 				wantSlowValues(t, g, keys[:1]) // tells the group how long values are
 				for round := range slices.Chunk(keys[1:], c.callers*keysEach) {

@@ -43,7 +43,6 @@ func TestGetManyAndGetsShareTheirFlights(t *testing.T) {
 			return node.Value{Data: []byte(key)}, sleep(ctx, 20*time.Millisecond)
 		}}
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load, HotTTL: -1})
-		endWarming()
 		keys := testKeys(100)
 		var all sync.WaitGroup
 		for _, g := range groups {
@@ -150,7 +149,6 @@ func TestGetManyOfTheSameKeysAndOfNone(t *testing.T) {
 		nodes := s.start(3)
 		o := echo()
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load, HotTTL: -1})
-		endWarming()
 		keys := testKeys(20)
 		for _, g := range groups {
 			if found, err := g.GetMany(t.Context(), nil); err != nil || found == nil || len(found) != 0 {
@@ -180,7 +178,6 @@ func TestGetManyOfTenThousandKeys(t *testing.T) {
 		nodes := s.start(3)
 		o := echo()
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load, HotTTL: -1})
-		endWarming()
 		keys := testKeys(10_000)
 		for _, g := range groups {
 			found, err := g.GetMany(t.Context(), keys)

@@ -17,7 +17,6 @@ import (
 	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
-	"github.com/p2pcache/p2pcache/transport"
 )
 
 // getWithin is a Get by a caller that waits for so long.
@@ -140,7 +139,9 @@ func TestLoadsThatWereDetachedDuringTheirSearchDoNotFillTheQueue(t *testing.T) {
 			}
 			replica := s.start(1)[0]
 			newGroup(t, replica, "scores", cfg)
-			owner, g := s.joinWith(cfg, replica)
+			handoffOf(replica).Stop()
+			owner := s.restart("", replica.Self().GossipAddr)
+			g := newGroup(t, owner, "scores", cfg)
 			keys := ownedBy(owner, "scores", 1)
 			s.delayRequestsTo(replica, 100*time.Millisecond)
 
@@ -152,10 +153,7 @@ func TestLoadsThatWereDetachedDuringTheirSearchDoNotFillTheQueue(t *testing.T) {
 					}
 				})
 				time.Sleep(time.Millisecond)
-				remove := transport.Request{Op: transport.Remove, Key: keys[0], Version: clockOf(replica).NowWrite()}
-				if code := s.send(owner.Self().HTTPAddr, remove); code != transport.OK {
-					t.Errorf("the invalidation has failed with %v", code)
-				}
+				invalidateLocally(g, keys[0])
 			}
 			all.Wait()
 			if loads := o.calls.Load(); loads > 3 {

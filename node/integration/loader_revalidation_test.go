@@ -240,7 +240,6 @@ func TestUncacheableLoadDropsOldValueEverywhere(t *testing.T) {
 						cfg.LoadMany = r.loadMany
 					}
 					groups := nodetest.Group(t, nodes, "scores", cfg)
-					endWarming()
 					keys := ownedBy(nodes[0], "scores", 5)
 					for _, g := range groups {
 						g.GetMany(t.Context(), keys)
@@ -268,7 +267,6 @@ func TestAReplicaDropsItsValueIfTheNextOneIsTooLargeForIt(t *testing.T) {
 		groups := nodetest.Group(t, nodes[:1], "scores", cfg)
 		cfg.MaxValueBytes = 1000
 		groups = append(groups, nodetest.Group(t, nodes[1:], "scores", cfg)...)
-		endWarming()
 		keys := ownedBy(nodes[0], "scores", 1)
 		mustGet(t, groups[0], keys[0], "old")
 		time.Sleep(2 * time.Minute)
@@ -284,7 +282,6 @@ func TestMissingKeysCostStoppedReplicaNothing(t *testing.T) {
 		nodes, stoppers := s.startStoppable(2)
 		r := &changingRow{err: node.ErrNotFound}
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: r.load, Replicas: 2, MaxBytes: 1 << 20})
-		endWarming()
 		keys := ownedBy(nodes[0], "scores", 3000)
 		kept, deleted := keys[0], keys[1]
 		groups[0].GetMany(t.Context(), keys[:2])

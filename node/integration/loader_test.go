@@ -494,7 +494,6 @@ func TestAPrivateValueReachesOneCaller(t *testing.T) {
 						cfg.LoadMany = o.loadMany
 					}
 					groups := nodetest.Group(t, nodes, "sessions", cfg)
-					endWarming()
 					keys := ownedBy(nodes[0], "sessions", 2)
 					began := time.Now()
 					callers := getConcurrently(t, groups, keys, 4)

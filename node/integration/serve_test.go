@@ -206,6 +206,14 @@ func askMany(t *testing.T, n *node.Node, peer bool, keys []string) []transport.R
 	return resp.Items
 }
 
+// keysToAsk returns as many keys as a request may have. A peer asks a node only for its own.
+func keysToAsk(n *node.Node, peer bool) []string {
+	if peer {
+		return ownedBy(n, "pages", transport.MaxKeys)
+	}
+	return testKeys(transport.MaxKeys)
+}
+
 // byCode counts items by their code.
 func byCode(items []transport.Response) map[transport.Code]int {
 	counts := make(map[transport.Code]int)
@@ -225,7 +233,7 @@ func TestServeAnswersSmallGetManyWholeAfterLargeOne(t *testing.T) {
 	}})
 	for _, peer := range []bool{true, false} {
 		askMany(t, nodes[0], peer, []string{"large 1", "large 2", "large 3"})
-		keys := testKeys(transport.MaxKeys)
+		keys := keysToAsk(nodes[0], peer)
 		items := askMany(t, nodes[0], peer, keys)
 		for i := range items {
 			if string(items[i].Value) != keys[i] {
@@ -239,7 +247,7 @@ func TestServeAnswersAGetManyOfAbsentKeysAsAWhole(t *testing.T) {
 	nodes := nodetest.Start(t, 2)
 	nodetest.Group(t, nodes, "pages", node.GroupConfig{Load: nothing})
 	for _, peer := range []bool{true, false} {
-		if got := byCode(askMany(t, nodes[0], peer, testKeys(transport.MaxKeys))); got[transport.NotFound] != transport.MaxKeys {
+		if got := byCode(askMany(t, nodes[0], peer, keysToAsk(nodes[0], peer))); got[transport.NotFound] != transport.MaxKeys {
 			t.Errorf("peer %v: the reply has %v", peer, got)
 		}
 	}
@@ -286,17 +294,16 @@ func TestServeLeavesPathsOutsideTheProtocolToTheFallback(t *testing.T) {
 	http.DefaultClient.CloseIdleConnections()
 }
 
-// The sender has met the member first, and a third one may hold the key.
-func TestServeReportsNoMissBeforeKnowingPeers(t *testing.T) {
-	nodes := nodetest.Start(t, 1)
-	g := nodetest.Group(t, nodes, "locks", node.GroupConfig{})[0]
-	mustSet(t, g, "other", "v") // so that it has taken over its keys
-	peer := transport.NewClient(transport.ClientConfig{Addr: nodes[0].Self().HTTPAddr})
-	defer peer.Close()
-	resp, err := peer.Do(t.Context(), transport.Request{Op: transport.Get, Peer: true, Group: "locks", Key: "a"})
-	if err != nil || resp.Code != transport.Unavailable {
-		t.Errorf("got %v, %v; want %v", resp.Code, err, transport.Unavailable)
-	}
+// The sender is in another view.
+func TestServeReportsNoMissOfAnotherMembersKey(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(2)
+		nodetest.Group(t, nodes, "scores", node.GroupConfig{})
+		get := transport.Request{Op: transport.Get, Key: ownedBy(nodes[1], "scores", 1)[0]}
+		if code := s.send(nodes[0].Self().HTTPAddr, get); code != transport.NotCached {
+			t.Errorf("got %v, want %v", code, transport.NotCached)
+		}
+	})
 }
 
 func TestServeRefusesAnUpdateWithoutAnID(t *testing.T) {

@@ -262,6 +262,7 @@ func (s simulation) stoppablePeers(n int) ([]*node.Node, []*stopper) {
 		nodes, stoppers = append(nodes, started), append(stoppers, l)
 	}
 	setPeers(s.t, nodes)
+	nodetest.WaitAgreed(s.t, nodes...)
 	return nodes, stoppers
 }
 

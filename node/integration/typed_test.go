@@ -385,7 +385,6 @@ func TestReleasesWithOtherCodecsLoadManyKeysAgainTogether(t *testing.T) {
 			}
 			groups = append(groups, g)
 		}
-		endWarming()
 		keys := testKeys(8000)
 		for range 2 {
 			var all sync.WaitGroup

@@ -32,10 +32,6 @@ type Times struct {
 // KeepsCopies reports whether the near cache is enabled, for keys that other members own.
 func (t *Times) KeepsCopies() bool { return t.HotTTL >= 0 }
 
-// UnleasedTTL returns the maximum TTL of an entry that is cached without a lease, for a key that
-// another member owns. It returns 0 if the near cache is disabled.
-func (t *Times) UnleasedTTL() time.Duration { return max(0, cmp.Or(t.HotTTL, DefaultHotTTL)) }
-
 // Policy applies a group's TTL settings to its entries. Set the fields and call SetTimes before the
 // first use. The methods may be called concurrently.
 type Policy struct {
@@ -86,24 +82,22 @@ func (p *Policy) noteLife(life time.Duration) {
 }
 
 // Outcome decides what the store keeps of an answer. A value with a negative TTL is returned but
-// not cached, except that an owned value marked ForPrevious is kept for revalidation only.
-func (p *Policy) Outcome(a keystate.Answer, kind lru.Kind) keystate.Outcome {
+// not cached, except that a value marked ForPrevious is kept for revalidation only.
+func (p *Policy) Outcome(a keystate.Answer) keystate.Outcome {
 	life := a.TTL
 	if a.TTL < 0 {
 		a.TTL, a.NoStore = keystate.NearlyOver, true
 	}
 	switch {
-	case kind == lru.Hot && !p.Times().KeepsCopies():
-		return keystate.Outcome{Answer: a}
 	case a.Absent && life > 0:
-		return keystate.Outcome{Answer: a, Keep: &lru.Entry{Absent: true, TTL: life, Kind: kind}}
-	case life < 0 && !a.Absent && kind == lru.Owned && Mark(a.Mark)&ForPrevious != 0:
-		return keystate.Outcome{Answer: a, Keep: &lru.Entry{Value: a.Data, TTL: previousFor, Kind: kind, Mark: uint64(NeverStale | ForPrevious)}, Drop: true}
+		return keystate.Outcome{Answer: a, Keep: &lru.Entry{Absent: true, TTL: life, Kind: lru.Owned}}
+	case life < 0 && !a.Absent && Mark(a.Mark)&ForPrevious != 0:
+		return keystate.Outcome{Answer: a, Keep: &lru.Entry{Value: a.Data, TTL: previousFor, Kind: lru.Owned, Mark: uint64(NeverStale | ForPrevious)}, Drop: true}
 	case a.Absent || life < 0:
 		return keystate.Outcome{Answer: a, Drop: true}
 	}
-	keep := &lru.Entry{Value: a.Data, TTL: min(a.TTL, MaxLife), Kind: kind, Mark: keystate.MarkOf(a.Flags, a.Touched)}
-	if kind == lru.Owned && a.TTL > 0 { // extend the entry's TTL by the stale windows
+	keep := &lru.Entry{Value: a.Data, TTL: min(a.TTL, MaxLife), Kind: lru.Owned, Mark: keystate.MarkOf(a.Flags, a.Touched)}
+	if a.TTL > 0 { // extend the entry's TTL by the stale windows
 		p.apply(p.NewLife(a.TTL, Mark(a.Mark)), cmp.Or(a.Mark, keep.Mark), keep)
 	}
 	return keystate.Outcome{Answer: a, Keep: keep}

@@ -22,7 +22,7 @@ func newPolicy() *expiry.Policy {
 
 // load returns the entry for a value that was just loaded.
 func load(p *expiry.Policy, ttl time.Duration, m expiry.Mark) lru.Entry {
-	e := *p.Outcome(keystate.Answer{Data: []byte("v"), TTL: ttl, Mark: uint64(m)}, lru.Owned).Keep
+	e := *p.Outcome(keystate.Answer{Data: []byte("v"), TTL: ttl, Mark: uint64(m)}).Keep
 	e.Version = p.Clock.Now()
 	return e
 }
@@ -82,23 +82,19 @@ func TestEntryKeepsOriginalStaleFor(t *testing.T) {
 }
 
 func TestOutcomeDecidesHowLongAnswerIsKept(t *testing.T) {
-	for want, c := range map[string]struct {
-		a    keystate.Answer
-		kind lru.Kind
-	}{
-		"kept for 1m10s":   {keystate.Answer{TTL: time.Minute}, lru.Owned},
-		"kept for 0s":      {keystate.Answer{}, lru.Owned},
-		"kept for 5s":      {keystate.Answer{TTL: 5 * second}, lru.Hot},
-		"kept for 2s":      {keystate.Answer{Absent: true, TTL: 2 * second}, lru.Owned},
-		"dropped":          {keystate.Answer{TTL: -1}, lru.Owned},
-		"kept for 24h0m0s": {keystate.Answer{TTL: -1, Mark: uint64(expiry.ForPrevious)}, lru.Owned},
+	for want, a := range map[string]keystate.Answer{
+		"kept for 1m10s":   {TTL: time.Minute},
+		"kept for 0s":      {},
+		"kept for 2s":      {Absent: true, TTL: 2 * second},
+		"dropped":          {TTL: -1},
+		"kept for 24h0m0s": {TTL: -1, Mark: uint64(expiry.ForPrevious)},
 	} {
-		out, got := newPolicy().Outcome(c.a, c.kind), "dropped"
+		out, got := newPolicy().Outcome(a), "dropped"
 		if out.Keep != nil {
 			got = fmt.Sprint("kept for ", out.Keep.TTL)
 		}
 		if got != want || out.TTL < 0 {
-			t.Errorf("%+v: %s, served with the TTL %v; want %s", c, got, out.TTL, want)
+			t.Errorf("%+v: %s, served with the TTL %v; want %s", a, got, out.TTL, want)
 		}
 	}
 }

@@ -342,14 +342,3 @@ func (p *Policy) TTLForPeer(a *keystate.Answer) (ttl time.Duration, ok bool) {
 	ttl = a.TTL - max(0, staleFor-Mark(a.Mark).whileRefreshed(staleFor))
 	return max(ttl, keystate.NearlyOver), ttl > 0
 }
-
-// Linger limits an entry that has been handed off: it is then served for no longer than the
-// parameter most, and never stale. Shortening only e.TTL, which includes the stale windows, would
-// make a fresh value look stale. Linger returns false if no lifetime is left.
-func (p *Policy) Linger(e *lru.Entry, most time.Duration) bool {
-	l := p.LifeOf(e)
-	if l.Expires {
-		most = min(most, l.Fresh)
-	}
-	return p.Apply(Life{Expires: true, Fresh: most, Flags: l.Flags, Touched: l.Touched}, e)
-}

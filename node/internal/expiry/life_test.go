@@ -20,7 +20,7 @@ func policyWith(t expiry.Times) *expiry.Policy {
 func TestLifeIgnoresReaderSettings(t *testing.T) {
 	from := policyWith(expiry.Times{StaleFor: 1500 * time.Millisecond, StaleIfError: 30 * 24 * time.Hour})
 	to := policyWith(expiry.Times{StaleFor: time.Hour})
-	written := *from.Outcome(keystate.Answer{TTL: second}, lru.Owned).Keep
+	written := *from.Outcome(keystate.Answer{TTL: second}).Keep
 	written.Version, written.Mark = from.Clock.NowWrite(), 7<<32|9
 	for _, e := range []lru.Entry{
 		written, load(from, 0, 0), load(from, second, 0), load(from, second, expiry.NewMark(-1, time.Minute)),
@@ -66,10 +66,10 @@ func TestStaleIfErrorCountsUnlessALoaderOverridesIt(t *testing.T) {
 		p.SetTimes(expiry.Times{StaleIfError: 2 * time.Hour})
 		e.TTL -= second + c.want - 1
 		if c.want > 0 && !p.MayReplaceError(&e, c.failed) {
-			t.Errorf("%+v: it stands in too briefly", c)
+			t.Errorf("%+v: it replaces errors too briefly", c)
 		}
 		if e.TTL--; e.TTL > 0 && p.MayReplaceError(&e, c.failed) {
-			t.Errorf("%+v: it stands in for too long", c)
+			t.Errorf("%+v: it replaces errors for too long", c)
 		}
 	}
 }

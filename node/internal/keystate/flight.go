@@ -126,7 +126,7 @@ type Flight struct {
 	version    uint64     // issued at the start; the loaded value gets this version
 	lagsUntil  *time.Time // end of the origin's lag when it began; usually nil: see lag.go
 	kind       kind
-	unstorable bool // when it began, writes may not have been reaching this member
+	unstorable bool // the member had no lease when it began
 	mode       Mode // the Mode of the caller that began a fetch
 
 	ended   bool    // it has an outcome; guarded by the shard's mu
@@ -406,14 +406,9 @@ func (t *Table) storeOutcomeLocked(s *shard, f *Flight, out *Outcome) bool {
 	case t.IsSealed():
 		return false // the group was closed, and its store is empty
 	case f.unstorable || !t.cfg.Authority.Serves():
-		return false // writes may not be reaching this member
+		return false // without a lease, writes may not be reaching this member
 	case out.Keep != nil:
-		stored := t.storeLocked(s, f.hash, f.key, *out.Keep)
-		if stored {
-			isTaken := out.Keep.Kind == lru.Owned && out.From != FromOrigin
-			s.minVersions.setContested(f.hash, isTaken)
-		}
-		return stored
+		return t.storeLocked(s, f.hash, f.key, *out.Keep)
 	}
 	if held, ok := t.cfg.Cache.Peek(f.key); !ok || held.Kind != lru.Owned || held.Version < out.Version {
 		t.cfg.Cache.Remove(f.key)
@@ -423,9 +418,7 @@ func (t *Table) storeOutcomeLocked(s *shard, f *Flight, out *Outcome) bool {
 
 // storeLocked stores e, unless the key has a newer write or a newer owned entry.
 //
-// Of two entries with the same version and value, the one with the longer TTL wins. A member keeps
-// an entry with a short TTL after handing it off. If the key is handed back meanwhile, the incoming
-// entry with the full TTL must replace the short-lived entry.
+// Of two entries with the same version and value, the one with the longer TTL wins.
 func (t *Table) storeLocked(s *shard, hash uint64, key string, e lru.Entry) bool {
 	if e.Version < t.minVersionLocked(s, hash, key) || t.IsSealed() {
 		return false

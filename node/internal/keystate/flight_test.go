@@ -13,9 +13,9 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/authority"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
-	"github.com/p2pcache/p2pcache/node/internal/memberstate"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
@@ -29,12 +29,12 @@ const (
 type group struct {
 	keystate.Table
 
-	clock hlc.Clock
-	store *lru.Cache
-	fetch func(context.Context) keystate.Outcome
-	phase memberstate.Phase
-	log   strings.Builder
-	stop  context.CancelFunc
+	clock     hlc.Clock
+	store     *lru.Cache
+	fetch     func(context.Context) keystate.Outcome
+	authority authority.Node
+	log       strings.Builder
+	stop      context.CancelFunc
 
 	hashes func() // called before a key is hashed; or nil
 	stores func() // called before an outcome is stored; or nil
@@ -75,7 +75,7 @@ func newLagging(t *testing.T, lag time.Duration) *group {
 			}
 			return hash
 		},
-		Tasks: tasks, Logger: zerolog.New(&g.log), MemberState: &memberstate.Node{Phase: &g.phase},
+		Tasks: tasks, Logger: zerolog.New(&g.log), Authority: &g.authority,
 		Fetch:       func(ctx context.Context, f *keystate.Fetch) { f.Outcome = g.fetch(ctx) },
 		Storing:     storing{ctx, g},
 		MissedUntil: func(time.Time) time.Time { return time.Time{} },
@@ -86,6 +86,9 @@ func newLagging(t *testing.T, lag time.Duration) *group {
 	})
 	return g
 }
+
+// loseLease makes the member one that has no lease.
+func (g *group) loseLease() { g.authority.Init(authority.Config{}) }
 
 // brings returns what a flight runs to bring a value, and counts how often it runs.
 func brings(value string, takes time.Duration, runs *int) keystate.Load {
@@ -157,19 +160,19 @@ func TestLoadOvertakenByWriteIsNotStored(t *testing.T) {
 	}
 }
 
-// While a node is behind, a write may have missed a load that began before it.
-func TestLoadInFlightIsNotTrustedWhileBehind(t *testing.T) {
+// A write may have missed a load that began before it.
+func TestLoadWithoutALeaseIsNeitherSharedNorStored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, runs := newGroup(t), 0
-		g.phase.Behind.Store(true)
+		g.loseLease()
 		together(2, func(i int) {
 			time.Sleep(time.Duration(i) * timeout / 4)
 			if _, err := g.Loads.Do(t.Context(), hash, key, brings("v", timeout/2, &runs)); err != nil {
 				t.Error(err)
 			}
 		})
-		if runs != 2 {
-			t.Errorf("%d loads, want 2", runs)
+		if runs != 2 || g.held() != "" {
+			t.Errorf("%d loads, and the store has %q; want 2 and nothing", runs, g.held())
 		}
 	})
 }

@@ -147,14 +147,6 @@ func (t *Table) laggedLocked(s *shard, hash uint64, key string, version uint64) 
 	return t.cfg.OriginLag > 0 && !hlc.IsWrite(version) && version < t.minVersionLocked(s, hash, key)+uint64(t.cfg.OriginLag)
 }
 
-// mayLagBehindKnownLocked reports whether the load with this version has invalidated its key (see
-// DropOlder), and may have lagged behind a write that this member has missed. Such a write seems
-// known, because that invalidation is newer, and a journal may even have merged the two. Unlike a
-// load after a real write, this one has a result that does not expire with the lag.
-func (t *Table) mayLagBehindKnownLocked(s *shard, hash, version uint64) bool {
-	return t.cfg.OriginLag > 0 && hlc.PreviousWrite(version) == s.minVersions.of(hash)
-}
-
 // Lagged reports whether a value with this version, such as one from a peer, was loaded while the
 // origin lagged behind the key's last write.
 func (t *Table) Lagged(hash uint64, key string, version uint64) bool {

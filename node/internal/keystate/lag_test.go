@@ -6,7 +6,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 )
@@ -71,34 +70,6 @@ func TestALoadSoonAfterADroppedValueExpiresWithTheLag(t *testing.T) {
 			t.Errorf("the value has a TTL of %v (error: %v), want %v", a.TTL, err, lag)
 		}
 	})
-}
-
-// A journal returns the load's own invalidation, into which it may have merged a missed write.
-func TestAJournalDropsTheAbsenceThatHasInvalidatedItsKey(t *testing.T) {
-	for name, isDuringLoad := range map[string]bool{"during the load": true, "after it": false} {
-		t.Run(name, func(t *testing.T) {
-			g := newLagging(t, time.Hour)
-			var invalidation uint64
-			_, err := g.Loads.Do(t.Context(), hash, key, func(ctx context.Context) keystate.Outcome {
-				invalidation = hlc.PreviousWrite(keystate.RunOf(ctx).Version(0))
-				g.DropOlder(hash, key, invalidation)
-				if isDuringLoad {
-					g.Learn(hash, key, invalidation)
-				}
-				absent := keystate.Answer{From: keystate.FromOrigin, Absent: true}
-				return keystate.Outcome{Answer: absent, Keep: &lru.Entry{}}
-			})
-			if err != nil {
-				t.Fatal(err)
-			}
-			if !isDuringLoad && !g.Learn(hash, key, invalidation) {
-				t.Error("the write counts as known, so no lent copy is revoked")
-			}
-			if _, isHeld := g.store.Peek(key); isHeld {
-				t.Error("the absence is still stored")
-			}
-		})
-	}
 }
 
 // Such a value is newer than the invalidation that is on its way, which therefore keeps it.

@@ -50,13 +50,15 @@ func names(after time.Duration, made *calls) keystate.LoadMany {
 }
 
 func TestLoadManyIsSharedByItsCallers(t *testing.T) {
-	for behind, want := range map[bool][]string{
+	for lacksLease, want := range map[bool][]string{
 		false: {"abc", "d", "efg"},
 		true:  {"abc", "d", "cd", "efg"}, // a write may have missed the load of c and d
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			g, made := newGroup(t), &calls{}
-			g.phase.Behind.Store(behind)
+			if lacksLease {
+				g.loseLease()
+			}
 			together(2, func(i int) {
 				time.Sleep(time.Duration(i) * timeout / 4)
 				keys := [][]keystate.Key{many(0, 4), many(2, 7)}[i]
@@ -69,7 +71,7 @@ func TestLoadManyIsSharedByItsCallers(t *testing.T) {
 			slices.Sort(made.keys)
 			slices.Sort(want)
 			if !slices.Equal(made.keys, want) {
-				t.Errorf("behind %v: the loads were %q, want %q", behind, made.keys, want)
+				t.Errorf("without a lease %v: the loads were %q, want %q", lacksLease, made.keys, want)
 			}
 		})
 	}

@@ -37,9 +37,6 @@ type prefixInvalidation struct {
 	version uint64
 	heard   time.Time // when this node received it
 	lags    ends      // when the origin catches up with this and earlier invalidations
-
-	arrived     uint64 // a version that is higher than those of all entries from before heard
-	wasReplayed bool   // see Prefixes.NoteReplay
 }
 
 // Prefixes has the prefixes that were invalidated within the last minute, or wait for a scan. Its
@@ -104,10 +101,7 @@ func (p *Prefixes) add(prefix string, version uint64, now time.Time, lag time.Du
 		p.lengths[len(prefix)]++
 		p.bytes += invalidationBytes + len(prefix)
 	}
-	p.byPrefix[prefix] = prefixInvalidation{
-		version: version, heard: now, arrived: p.table.cfg.Clock.NowAt(now),
-		lags: append(before.lags.after(now), now.Add(lag)),
-	}
+	p.byPrefix[prefix] = prefixInvalidation{version: version, heard: now, lags: append(before.lags.after(now), now.Add(lag))}
 	p.count.Store(int64(len(p.byPrefix)))
 	p.noteUnscannedLocked(prefix, version)
 	return true, true
@@ -246,29 +240,6 @@ func (p *Prefixes) Hides(key string, version uint64) bool {
 // it stays true after the scan until the prefix is pruned, so it suits entries read a while ago.
 func (p *Prefixes) HasInvalidated(key string, version uint64) bool {
 	return version < p.versionOf(key)
-}
-
-// NoteReplay notes that a peer's journal has an invalidation of prefix. It reports whether that is
-// the first journal since the prefix was last invalidated here.
-func (p *Prefixes) NoteReplay(prefix string) (first bool) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	found, known := p.byPrefix[prefix]
-	if !known || found.wasReplayed {
-		return false
-	}
-	found.wasReplayed = true
-	p.byPrefix[prefix] = found
-	return true
-}
-
-// ArrivedAfter reports whether a prefix invalidation of key has arrived here after an entry with
-// the given version. It ignores the invalidations whose own version is below oldest.
-func (p *Prefixes) ArrivedAfter(key string, version, oldest uint64) (after bool) {
-	p.each(key, func(found prefixInvalidation) {
-		after = after || (found.version >= oldest && version < found.arrived)
-	})
-	return after
 }
 
 // MayHide is a fast precheck: if it returns false, Hides is false for every key at this version.

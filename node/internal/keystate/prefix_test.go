@@ -53,7 +53,7 @@ func TestPrefixInvalidationIsAWriteOfItsKeys(t *testing.T) {
 	})
 }
 
-// A returning member reads the same invalidations in the journal of every other member.
+// An invalidation is sent again after each change of the view.
 func TestKnownPrefixInvalidationAllocatesNothing(t *testing.T) {
 	g := newGroup(t)
 	version := g.clock.NowWrite()

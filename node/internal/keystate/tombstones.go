@@ -9,9 +9,8 @@ import (
 )
 
 const (
-	// MinVersionFor is how long after its arrival a node remembers that a key was written. An older
-	// value that arrives later than that is accepted as new, if it is from a previous owner.
-	// Previous owners are asked for half as long: see peers.View.
+	// MinVersionFor is how long after its arrival a node remembers that a key was written. It exceeds
+	// MaxTransit, after which no value from another member is stored.
 	MinVersionFor = time.Minute
 
 	// A group has one hash table slot (place) for each bytesPerPlace of its MaxBytes, but between
@@ -34,16 +33,10 @@ const (
 
 // A tombstone describes the last write of the keys with a hash. Version 0 is an empty slot.
 type tombstone struct {
-	id      uint64 // the hash, with the flag contested in place of the bits that select the shard
+	hash    uint64
 	version uint64
 	arrived time.Duration // when any write of the keys last arrived, as of Table.elapsed
 }
-
-// contested is set in tombstone.id if the key's entry was taken from another member after the
-// write. If that is a loaded value, its higher version may only be due to a clock that is ahead.
-const contested = 1
-
-func (t tombstone) isContested() bool { return t.id&contested != 0 }
 
 // minVersions has each key's minimum version, which is the version of its last write. Keys with the
 // same hash share a tombstone, which at worst causes an extra load. The shard's lock guards it.
@@ -60,7 +53,7 @@ type minVersions struct {
 	// dropped while younger than MaxTransit. It is nil until there is one.
 	forgotten *[forgottenBuckets]time.Duration
 
-	// awaited is like forgotten, but by tombstone.id without its flag, for values that were refused
+	// awaited is like forgotten, but by hash, for values that were refused
 	// and will be resent. Otherwise a busy key in the same bucket could have them refused for ever.
 	awaited      map[uint64]time.Duration
 	awaitedSince time.Duration // when the map was made; rebuild discards it after MaxTransit
@@ -81,7 +74,7 @@ func (m *minVersions) find(hash uint64) tombstone {
 // the lowest bits of hash, which select the shard.
 func (m *minVersions) place(hash uint64) *tombstone {
 	i := int(hash / shards % uint64(len(m.places)))
-	for m.places[i].version != 0 && m.places[i].id/shards != hash/shards {
+	for m.places[i].version != 0 && m.places[i].hash != hash {
 		i++
 		if i == len(m.places) {
 			i = 0
@@ -90,26 +83,13 @@ func (m *minVersions) place(hash uint64) *tombstone {
 	return &m.places[i]
 }
 
-// setContested sets or clears the flag contested, if hash has a tombstone. Without one, Learn takes
-// any write for new.
-func (m *minVersions) setContested(hash uint64, is bool) {
-	if m.count == 0 {
-		return
-	}
-	t := m.place(hash)
-	t.id &^= contested
-	if is && t.version != 0 {
-		t.id |= contested
-	}
-}
-
 // lastForgotten returns a time after which no write of the keys with hash has arrived whose
 // tombstone was dropped early.
 func (m *minVersions) lastForgotten(hash uint64) time.Duration {
 	if m.forgotten == nil {
 		return 0
 	}
-	if exact, ok := m.awaited[idOf(hash)]; ok {
+	if exact, ok := m.awaited[hash]; ok {
 		return exact
 	}
 	return m.forgotten[bucketOf(hash)]
@@ -122,19 +102,17 @@ func (m *minVersions) await(hash uint64, now time.Duration) {
 		m.awaitedSince = now
 	}
 	if len(m.awaited) < maxAwaited {
-		m.awaited[idOf(hash)] = m.lastForgotten(hash)
+		m.awaited[hash] = m.lastForgotten(hash)
 	}
 }
 
 // endAwait undoes await.
 func (m *minVersions) endAwait(hash uint64) {
-	delete(m.awaited, idOf(hash))
+	delete(m.awaited, hash)
 	if len(m.awaited) == 0 {
 		m.awaited = nil
 	}
 }
-
-func idOf(hash uint64) uint64 { return hash / shards * shards }
 
 func bucketOf(hash uint64) uint64 { return hash / shards % forgottenBuckets }
 
@@ -151,7 +129,7 @@ func (t *Table) raiseLocked(s *shard, hash, version uint64, arrived time.Duratio
 	}
 	place := m.place(hash)
 	if place.version == 0 {
-		*place = tombstone{id: idOf(hash), version: version, arrived: arrived}
+		*place = tombstone{hash: hash, version: version, arrived: arrived}
 		m.count++
 		return
 	}
@@ -180,7 +158,7 @@ func (m *minVersions) rebuild(store *lru.Cache, maxBytes int64, now time.Duratio
 		switch {
 		case t.version == 0:
 		case t.isAfter(last):
-			*m.place(t.id) = t
+			*m.place(t.hash) = t
 			m.count++
 		case now-t.arrived < MaxTransit:
 			m.noteForgotten(t)
@@ -229,9 +207,9 @@ func (m *minVersions) noteForgotten(t tombstone) {
 	if m.forgotten == nil {
 		m.forgotten = new([forgottenBuckets]time.Duration)
 	}
-	latest := &m.forgotten[bucketOf(t.id)]
+	latest := &m.forgotten[bucketOf(t.hash)]
 	*latest = max(*latest, t.arrived)
-	if before, ok := m.awaited[idOf(t.id)]; ok {
-		m.awaited[idOf(t.id)] = max(before, t.arrived)
+	if before, ok := m.awaited[t.hash]; ok {
+		m.awaited[t.hash] = max(before, t.arrived)
 	}
 }

@@ -1,7 +1,6 @@
 package keystate_test
 
 import (
-	"context"
 	"math/rand/v2"
 	"testing"
 	"testing/synctest"
@@ -19,12 +18,11 @@ func (g *group) loadedAhead() lru.Entry {
 func TestAValueInTransitNeedsANewCheckAfter(t *testing.T) {
 	remove := func(g *group) { g.Invalidate(hash, key, 0, func(uint64) {}) }
 	for name, event := range map[string]func(g *group, known uint64){
-		"a long time":             func(*group, uint64) { time.Sleep(keystate.MaxTransit) },
-		"a write":                 func(g *group, _ uint64) { remove(g) },
-		"a journal's write":       func(g *group, _ uint64) { g.Learn(hash, key, g.clock.NowWrite()) },
-		"a journal's known write": func(g *group, known uint64) { g.Learn(hash, key, known) },
-		"a purge":                 func(g *group, _ uint64) { g.InvalidateAll(g.clock.NowWrite(), func() {}) },
-		"a drop of entries":       func(g *group, _ uint64) { g.InvalidateAll(0, func() {}) },
+		"a long time":       func(*group, uint64) { time.Sleep(keystate.MaxTransit) },
+		"a write":           func(g *group, _ uint64) { remove(g) },
+		"a repeated write":  func(g *group, known uint64) { g.Invalidate(hash, key, known, func(uint64) {}) },
+		"a purge":           func(g *group, _ uint64) { g.InvalidateAll(g.clock.NowWrite(), func() {}) },
+		"a drop of entries": func(g *group, _ uint64) { g.InvalidateAll(0, func() {}) },
 		"a prefix invalidation": func(g *group, _ uint64) {
 			g.Prefixes.Invalidate(key, g.clock.NowWrite())
 		},
@@ -37,7 +35,7 @@ func TestAValueInTransitNeedsANewCheckAfter(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				g := newGroup(t)
 				known := g.clock.NowWrite()
-				g.Learn(hash, key, known)
+				g.Invalidate(hash, key, known, func(uint64) {})
 				e, checked := g.loadedAhead(), time.Now()
 				time.Sleep(time.Millisecond)
 				event(g, known)
@@ -78,45 +76,6 @@ func TestLargeHandoffKeepsEntriesAndTombstones(t *testing.T) {
 			t.Errorf("%d of %d writes are remembered", n, len(writes))
 		}
 	})
-}
-
-func TestKnownWriteDropsOnlyValueLoadedByPeer(t *testing.T) {
-	loadFrom := func(from keystate.Source) func(*group) {
-		return func(g *group) {
-			g.store.Remove(key)
-			_, _ = g.Loads.Do(context.Background(), hash, key, func(context.Context) keystate.Outcome {
-				return keystate.Outcome{Answer: keystate.Answer{From: from}, Keep: new(g.loadedAhead())}
-			})
-		}
-	}
-	handOff := func(g *group) { g.Receive(hash, key, g.loadedAhead(), keystate.Transit{Checked: time.Now()}) }
-	reload := func(g *group) {
-		handOff(g)
-		loadFrom(keystate.FromOrigin)(g)
-	}
-	for name, c := range map[string]struct {
-		replace func(*group)
-		drops   bool
-	}{
-		"handed off":       {handOff, true},
-		"found by a peek":  {loadFrom(keystate.FromPeer), true},
-		"loaded":           {loadFrom(keystate.FromOrigin), false},
-		"taken and loaded": {reload, false},
-	} {
-		t.Run(name, func(t *testing.T) {
-			g := newGroup(t)
-			set := lru.Entry{Value: []byte("new"), Version: g.clock.NowWrite()}
-			g.Receive(hash, key, set, keystate.Transit{Checked: time.Now(), IsBulk: true})
-			c.replace(g)
-			if g.held() != "old" {
-				t.Fatalf("the store has %q", g.held())
-			}
-			first := g.Learn(hash, key, set.Version)
-			if dropped := g.held() == ""; first != c.drops || dropped != c.drops {
-				t.Errorf("new: %v, dropped: %v; want both %v", first, dropped, c.drops)
-			}
-		})
-	}
 }
 
 // The write is one that the table has forgotten.

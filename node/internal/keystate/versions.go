@@ -12,8 +12,7 @@ import (
 // write, and propagates it with the write. A loaded value has a version that was issued when the
 // load began. For a while, each member remembers the version of the last write of a key. That is
 // the key's minimum version. The member accepts nothing older, be it from a flight that began
-// earlier, from an entry that another member hands off late, or from a member that the write has
-// missed.
+// earlier, or from an entry that another member hands off late.
 //
 // If a machine's clock is ahead, a value that was loaded before a write can have a newer version
 // than the write. A member that holds such a value notices it when it gets the write, and issues a
@@ -27,7 +26,7 @@ import (
 func (t *Table) IsSealed() bool { return t.cfg.Authority.IsStopped() || t.cfg.Storing.Err() != nil }
 
 // replaces reports whether e may overwrite the owned entry held. A copy of the same value may not:
-// a copy expires with its lease, and the owned entry may be the key's last backup.
+// a copy expires with its lease, and the owned entry may be the key's last replica.
 func replaces(e, held *lru.Entry) bool {
 	if e.Version != held.Version {
 		return e.Version > held.Version
@@ -169,7 +168,6 @@ func (t *Table) putLocked(s *shard, hash uint64, key string, e lru.Entry, transi
 		held, ok := t.cfg.Cache.Peek(key)
 		return ok && held.Version == e.Version // another member has sent it already
 	}
-	s.minVersions.setContested(hash, !hlc.IsWrite(e.Version))
 	for k := range s.underway {
 		// If this machine's clock is ahead, a flight from before a write can have a newer version.
 		if f := s.underway[k].find(hash, key); f != nil && (f.version < e.Version || hlc.IsWrite(e.Version)) {
@@ -199,13 +197,6 @@ func (t *Table) DropIf(hash uint64, key string, shouldDrop func(held lru.Entry) 
 	}
 }
 
-// LastPurge returns the version of the last purge that this node knows of; 0 if there was none.
-func (t *Table) LastPurge() uint64 {
-	s := t.lockShard(0)
-	defer s.mu.Unlock()
-	return s.minVersions.all
-}
-
 // State identifies what a node knows of a key. It changes with each write of the key, and with
 // each change of the entry that the store holds.
 type State struct {
@@ -230,9 +221,6 @@ func (t *Table) stateLocked(s *shard, hash uint64, key string) State {
 
 // IsAfter reports whether the key's last write has exactly the given version.
 func (s State) IsAfter(version uint64) bool { return s.written == version }
-
-// IsLast reports whether the newer of the key's entry and its last write has the given version.
-func (s State) IsLast(version uint64) bool { return max(s.held, s.written) == version }
 
 // MarkOf packs Answer.Flags and Answer.Touched into the lru.Entry.Mark of a written value.
 func MarkOf(flags, touched uint32) uint64 { return uint64(touched)<<32 | uint64(flags) }

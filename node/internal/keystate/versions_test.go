@@ -2,7 +2,6 @@ package keystate_test
 
 import (
 	"context"
-	"runtime"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -11,25 +10,6 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 )
-
-// Members whose rings differ may give a key to each other. If both then dropped it, it would be
-// gone.
-func TestHandoffDoesNotDemoteWhatComesBack(t *testing.T) {
-	g := newGroup(t)
-	version := g.clock.NowWrite()
-	g.PutIfNewer(hash, key, lru.Entry{Value: []byte("v"), Version: version})
-	g.BeginHandoff()
-	g.PutIfNewer(hash, key, lru.Entry{Value: []byte("v"), Version: version})
-	g.Demote(hash, key, version, func(e *lru.Entry) bool { e.TTL = time.Second; return true })
-	if e, _ := g.store.Get(key); e.TTL != 0 {
-		t.Errorf("the entry was demoted: it lives for %v", e.TTL)
-	}
-	g.EndHandoff()
-	g.Demote(hash, key, version, func(e *lru.Entry) bool { e.TTL = time.Second; return true })
-	if e, _ := g.store.Get(key); e.TTL == 0 {
-		t.Error("the entry was not demoted later")
-	}
-}
 
 // Two members may issue the same version for concurrent writes.
 func TestVersionTieConvergesInAnyOrder(t *testing.T) {
@@ -78,26 +58,6 @@ func TestWriteBasedOnOlderStateIsNotApplied(t *testing.T) {
 	}
 }
 
-func TestHandoffRecordsWhatArrivesInBoundedMemory(t *testing.T) {
-	liveHeap := func() int64 {
-		runtime.GC()
-		var m runtime.MemStats
-		runtime.ReadMemStats(&m)
-		return int64(m.HeapAlloc)
-	}
-	g := newGroup(t)
-	e := lru.Entry{Value: []byte("v"), Version: g.clock.Now()}
-	before := liveHeap()
-	g.BeginHandoff()
-	for hash := range uint64(200_000) {
-		g.PutIfNewer(hash, key, e)
-	}
-	if taken := liveHeap() - before; taken > 1<<20 {
-		t.Errorf("the hashes take %d KiB", taken>>10)
-	}
-	g.EndHandoff()
-}
-
 func TestLoadIsStoredIfItsOwnInvalidationComesBack(t *testing.T) {
 	for isOwn, want := range map[bool]string{true: "new", false: ""} {
 		synctest.Test(t, func(t *testing.T) {
@@ -117,14 +77,14 @@ func TestLoadIsStoredIfItsOwnInvalidationComesBack(t *testing.T) {
 	}
 }
 
-// Members that have run apart bring such writes, while the replaced values are being handed over.
-func TestTombstoneOfAnOldJournalWriteCountsFromItsArrival(t *testing.T) {
+// A write may be retried for long, and the replaced value may be handed off meanwhile.
+func TestTombstoneOfAnOldWriteCountsFromItsArrival(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGroup(t)
 		replaced, removal := g.clock.NowWrite(), g.clock.NowWrite()
 		time.Sleep(10 * keystate.MinVersionFor)
 		for i := range uint64(10) { // the table of their shard must grow
-			g.Learn(hash+64*i, key, removal)
+			g.Invalidate(hash+64*i, key, removal, func(uint64) {})
 		}
 		if g.PutIfNewer(hash, key, lru.Entry{Value: []byte("old"), Version: replaced}) {
 			t.Error("the removed value is back")

@@ -53,20 +53,25 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/authority"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 	"github.com/p2pcache/p2pcache/node/internal/slow"
-	"github.com/p2pcache/p2pcache/node/internal/snapshot"
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
 
 // Others propagates the invalidations that loads cause: see package propagation.
 type Others interface {
 	DropOutdated(ctx context.Context, hash uint64, key string, loaded, held uint64)
+}
+
+// Snapshot is the restore of the group's entries from disk: see snapshot.Keeper.
+type Snapshot interface {
+	IsRestoring() bool
+	Await(ctx context.Context, key string)
+	Withholds(key string) bool
 }
 
 // Runner runs the loads of one cache group. Set the exported fields before the first use. The
@@ -77,7 +82,7 @@ type Runner struct {
 	MaxLoads int
 
 	Claim    *authority.Claim
-	Snapshot *snapshot.Keeper
+	Snapshot Snapshot
 	Slow     *slow.Watch
 	Others   Others
 
@@ -239,7 +244,7 @@ func (r *Runner) outcome(a keystate.Answer, err error) keystate.Outcome {
 	if err != nil {
 		return keystate.Outcome{Answer: a, Err: err}
 	}
-	return r.Store.Expiry.Outcome(a, lru.Owned)
+	return r.Store.Expiry.Outcome(a)
 }
 
 // leavesNothing reports whether the origin has answered, but with nothing that the store can serve.

@@ -5,41 +5,35 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
-	"github.com/p2pcache/p2pcache/membership"
-	"github.com/p2pcache/p2pcache/membership/simnet"
+	"github.com/p2pcache/p2pcache/membership/view"
+	"github.com/p2pcache/p2pcache/node/internal/authority"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
-	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/load"
-	"github.com/p2pcache/p2pcache/node/internal/memberstate"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/peerstest"
-	"github.com/p2pcache/p2pcache/node/internal/snapshot"
 	"github.com/p2pcache/p2pcache/node/internal/task"
-	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
-	"github.com/p2pcache/p2pcache/transport"
 )
 
 // group is a Loader on the member "a". Its origin returns the key and the
 // number of the call.
 type group struct {
 	load.Runner
-	set    peers.Set
-	host   membership.Network
-	calls  atomic.Int64
-	failed atomic.Bool // the origin fails
+	set       peers.Set
+	authority authority.Node
+	calls     atomic.Int64
+	failed    atomic.Bool // the origin fails
 
 	nestsInVain bool // the origin waits for a Get, and has no key
 }
@@ -47,46 +41,54 @@ type group struct {
 func newGroup(t *testing.T) *group {
 	t.Helper()
 	cache, _ := lru.New(lru.Config{MaxBytes: 1 << 20})
-	ctx, g, clock := t.Context(), &group{host: simnet.New(simnet.Config{}).Host(peerstest.Loopback)}, new(hlc.Clock)
-	nothing := func() {}
+	ctx, g, clock := t.Context(), new(group), new(hlc.Clock)
+	g.found(t, clock)
+	claim := g.authority.NewClaim("g")
 	s := &visibility.Store{
-		Raw: cache, Name: "g", Space: peerstest.Space, Replicas: 1, HasOrigin: true, Clock: clock, Expiry: &expiry.Policy{Clock: clock},
-		MemberState: new(memberstate.Node), Tenure: new(tenure.Node), KeyState: new(keystate.Table),
+		Raw: cache, Name: "g", Space: peerstest.Space, HasOrigin: true, Clock: clock, Expiry: &expiry.Policy{Clock: clock},
+		Authority: &g.authority, Members: claim.Members, KeyState: new(keystate.Table),
 	}
 	s.Near = new(nearcache.Node).NewCoordinator(nearcache.CoordinatorConfig{Name: "g", KeyState: s.KeyState, Cache: cache})
 	s.Expiry.SetTimes(expiry.Times{TTL: time.Minute, StaleFor: time.Minute, RefreshAhead: 0.1, LoadTimeout: 10 * time.Second})
 	s.KeyState.Init(keystate.Config{
-		Context: ctx, Tasks: new(task.Scope), MemberState: new(memberstate.Node), Clock: clock, Cache: cache,
+		Context: ctx, Tasks: new(task.Scope), Authority: &g.authority, Clock: clock, Cache: cache,
 		Timeout: s.Expiry.Times().LoadTimeout,
 		Hash:    s.Space.Hash, Stored: func(uint64, string) {}, Error: same,
 	})
-	s.Tenure.Init(tenure.Config{
-		Context: ctx, Tasks: new(task.Scope), Clock: clock, Timing: tenure.Timing{Pause: time.Second, Term: time.Second},
-	})
-	g.set.Init(peers.Config{
-		Self: peers.Member{Name: "a", Weight: 1}, Context: ctx, Tasks: new(task.Scope), Clock: clock, Connect: peerstest.Connect(g.host),
-		Patience: time.Second,
-		OnChange: func(v *peers.View) {
-			s.Tenure.SetView(tenure.View{Serial: v.Serial, Self: tenure.Member{ID: 'a', Name: "a"}})
-		},
-		OnUp: nothing,
-	})
-	t.Cleanup(g.set.Close)
-	s.Members = g.set.NewGroupRing(ctx, "g", 1, nothing)
 	g.Runner = load.Runner{
-		Store: s, MaxLoads: 10, Others: g, Snapshot: new(snapshot.Keeper), Handoff: new(handoff.Manager),
-		Claim: s.Tenure.NewClaim(tenure.ClaimConfig{Name: "g"}),
+		Store: s, MaxLoads: 10, Others: g, Snapshot: noSnapshot{}, Claim: claim,
 		Origin: origin.New(origin.Config{
 			Load: g.loadOne, LoadMany: g.loadResults, MaxLoads: 10, MaxValueBytes: 100,
 			Expiry: s.Expiry, KeyState: s.KeyState, Meter: new(meter.Counters), Sizes: new(meter.Sizes), Space: s.Space, Error: same,
 		}),
 	}
 	g.SetMaxKeys(10)
-	g.Claim.Open()
+	claim.Open(1, true, "")
 	return g
 }
 
+// found makes the member a cluster of its own.
+func (g *group) found(t *testing.T, clock *hlc.Clock) {
+	tasks := new(task.Scope)
+	g.set.Init(peers.Config{
+		Self: peers.Member{Name: "a", Weight: 1}, Context: t.Context(), Tasks: tasks, Clock: clock, OnChange: func(_, _ *peers.View) {},
+	})
+	t.Cleanup(g.set.Close)
+	g.authority.Init(authority.Config{
+		Context: t.Context(), Tasks: tasks, Clock: clock, Peers: &g.set, Term: time.Second,
+		Drop: func(_, _ *view.View) {}, Reset: func(uint64) {},
+	})
+	g.authority.Start(1, view.Profile{Name: "a", Weight: 1})
+	g.authority.AwaitCluster(t.Context())
+}
+
 func (*group) DropOutdated(context.Context, uint64, string, uint64, uint64) {}
+
+type noSnapshot struct{}
+
+func (noSnapshot) IsRestoring() bool             { return false }
+func (noSnapshot) Await(context.Context, string) {}
+func (noSnapshot) Withholds(string) bool         { return false }
 
 func same(err error) error { return err }
 
@@ -116,72 +118,32 @@ func (g *group) loadMany(ctx context.Context, keys []string) (map[string]origin.
 	return values, nil
 }
 
-func plan(uint64) load.Plan { return load.Plan{Kind: lru.Owned} }
-
 // want loads a key, and checks its value or the text of its error.
 func (g *group) want(t *testing.T, key, want string) {
 	t.Helper()
-	a, err := g.LoadKey(t.Context(), time.Now(), g.Store.Space.Hash(key), key, plan(0))
+	a, err := g.LoadKey(t.Context(), time.Now(), g.Store.Space.Hash(key), key, false)
 	if err == nil && string(a.Data) != want || err != nil && err.Error() != want {
 		t.Errorf("%s: %q, %v; want %s", key, a.Data, err, want)
 	}
 }
 
-func TestBatchHasOnlyTheKeysThatNoPeerHolds(t *testing.T) {
+func TestLoadIsCachedOnlyWhileTheMemberActs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGroup(t)
-		self, peer := peerstest.Listen(t, g.host, 'a'), peerstest.Listen(t, g.host, 'b')
-		peer.Answers(transport.Response{Value: []byte("held"), Version: g.Store.Clock.Now()}, 0)
-		g.set.SetStatic("a", []membership.Member{self.Member, peer.Member})
-		plan := func(hash uint64) (p load.Plan) {
-			if p.Kind = lru.Owned; hash == g.Store.Space.Hash("b") {
-				p.Holders = g.Store.Members.View().Others
-			}
-			return p
-		}
-		var got []string
-		for _, r := range g.LoadKeys(t.Context(), time.Now(), []string{"a", "b", "c"}, plan) {
-			got = append(got, string(r.Data))
-		}
-		if !slices.Equal(got, []string{"a1", "held", "c1"}) || g.Store.Raw.Len() != 3 {
-			t.Errorf("%q, and %d entries", got, g.Store.Raw.Len())
-		}
+		g.want(t, "a", "a1")
+		g.want(t, "a", "a1")
+		g.Claim.Resign(t.Context())
+		g.want(t, "b", "b2")
+		g.want(t, "b", "b3")
 	})
 }
 
-// The plan names an owner that has since turned out to lack the group. The next one has the key.
-func TestSearchReplacesAHolderThatLacksTheGroup(t *testing.T) {
+func TestLoadWithoutOriginFailsUnlessTheMemberActs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGroup(t)
-		self := peerstest.Listen(t, g.host, 'a')
-		lacking, next := peerstest.Listen(t, g.host, 'b'), peerstest.Listen(t, g.host, 'c')
-		lacking.Answers(transport.Response{Code: transport.UnknownGroup}, 0)
-		next.Answers(transport.Response{Value: []byte("held"), Version: g.Store.Clock.Now()}, 0)
-		g.set.SetStatic("a", []membership.Member{self.Member, lacking.Member, next.Member})
-		ring := g.Store.Members
-		ring.Open()
-		b := ring.View().Find("b")
-		ring.Check(t.Context(), b)
-
-		key := "k"
-		for ring.View().Owner(g.Store.Space.Hash(key)).Name != "c" {
-			key += "k"
-		}
-		outdated := load.Plan{Kind: lru.Hot, Holders: []*peers.Peer{b}}
-		a, err := g.LoadKey(t.Context(), time.Now(), g.Store.Space.Hash(key), key, outdated)
-		if string(a.Data) != "held" || err != nil {
-			t.Errorf("got %q, %v; want the next owner's value", a.Data, err)
-		}
-	})
-}
-
-func TestLoadInPlaceOfTheOwnerGetsAShortTTL(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		g := newGroup(t)
-		_, err := g.LoadKey(t.Context(), time.Now(), g.Store.Space.Hash("a"), "a", load.Plan{Kind: lru.Hot})
-		if e, _ := g.Store.Raw.Peek("a"); err != nil || e.TTL != 5*time.Second {
-			t.Errorf("it is kept for %v; error %v", e.TTL, err)
-		}
+		g.Origin, g.Store.HasOrigin, g.Unsure = nil, false, context.Context.Err
+		g.Claim.Resign(t.Context())
+		g.want(t, "a", load.ErrNotActing.Error())
 	})
 }
 
@@ -196,9 +158,9 @@ func TestNestedGetAwaitsFinishingBatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGroup(t)
 		g.Others, g.nestsInVain = slowOthers{}, true
-		go g.LoadKeys(t.Context(), time.Now(), []string{"a", "b"}, plan)
+		go g.LoadKeys(t.Context(), time.Now(), []string{"a", "b"})
 		time.Sleep(100 * time.Millisecond)
-		a, err := g.LoadKey(keystate.Nested(t.Context()), time.Now(), g.Store.Space.Hash("a"), "a", plan(0))
+		a, err := g.LoadKey(keystate.Nested(t.Context()), time.Now(), g.Store.Space.Hash("a"), "a", false)
 		if !a.Absent || err != nil || g.calls.Load() != 1 {
 			t.Errorf("absent: %v, %v, after %d calls of the origin; want 1", a.Absent, err, g.calls.Load())
 		}
@@ -221,7 +183,7 @@ func TestLoadWithoutOriginReportsOnlyCertainMiss(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			g := newGroup(t)
 			g.Origin, g.Store.HasOrigin, g.Unsure = nil, false, func(context.Context) error { return unsure }
-			if a, err := g.LoadKey(t.Context(), time.Now(), 1, "a", plan(0)); a.Absent != (unsure == nil) || !errors.Is(err, unsure) {
+			if a, err := g.LoadKey(t.Context(), time.Now(), 1, "a", false); a.Absent != (unsure == nil) || !errors.Is(err, unsure) {
 				t.Errorf("unsure %v: absent %v, %v", unsure, a.Absent, err)
 			}
 		})

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/task"
@@ -112,7 +111,9 @@ func (r *Runner) reload(byName map[string]Unusable) keystate.LoadMany {
 		for i, k := range flights {
 			u := byName[k.Name]
 			keys[i].Name = u.Key
-			r.checkCaching(ctx, k.Hash)
+			if !u.Foreign { // which is not stored, and shared only by version: see flightKey
+				r.checkCaching(ctx, k.Hash)
+			}
 			if a, ok := r.Store.Lookup(u.Key); u.Keep && ok && a.Version > u.Version {
 				done[i] = true
 				finish(i, keystate.Outcome{Answer: a})
@@ -127,7 +128,7 @@ func (r *Runner) reload(byName map[string]Unusable) keystate.LoadMany {
 			out := keystate.Outcome{Answer: a, Err: err}
 			end := finish
 			if err == nil && (!a.Absent || !r.wasSet(keys[i].Name)) {
-				out = r.Store.Expiry.Outcome(a, lru.Owned)
+				out = r.Store.Expiry.Outcome(a)
 				if byName[flights[i].Name].Keep {
 					end = add
 				} else {

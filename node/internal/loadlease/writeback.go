@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
@@ -182,7 +181,7 @@ func (reg *Registry) writeBack(ctx context.Context, values []*unwrittenValue) {
 		if data == nil {
 			continue
 		}
-		e := reg.Loads.Store.Expiry.Outcome(keystate.Answer{Data: data, TTL: v.TTL, Mark: uint64(v.Mark)}, lru.Owned).Keep
+		e := reg.Loads.Store.Expiry.Outcome(keystate.Answer{Data: data, TTL: v.TTL, Mark: uint64(v.Mark)}).Keep
 		e.Version = v.Version
 		entries = append(entries, handoff.Loose{Key: v.key, Entry: *e, Loaded: v.at})
 	}

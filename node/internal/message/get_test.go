@@ -25,9 +25,9 @@ func getReplyCases() []getReplyCase {
 	failed.CurrentFor = time.Second
 	return []getReplyCase{{
 		name:  "hit",
-		reply: message.GetReply{From: keystate.FromLocal, Item: item, Receipt: 4, Rate: 5},
+		reply: message.GetReply{From: keystate.FromLocal, Item: item, Receipt: 4},
 		wire: transport.Response{
-			Value: data, Flags: 1, Touched: 2, TTL: time.Minute, Version: 3, Loan: 4, MinuteQPS: 5, Hit: true, Source: "local",
+			Value: data, Flags: 1, Touched: 2, TTL: time.Minute, Version: 3, Loan: 4, Hit: true, Source: "local",
 		},
 		from: keystate.FromPeer,
 	}, {
@@ -36,7 +36,7 @@ func getReplyCases() []getReplyCase {
 		wire:  transport.Response{Value: data, Hit: true, Source: "hot"},
 		from:  keystate.FromPeer,
 	}, {
-		name:  "value of the previous owner",
+		name:  "value of a former holder",
 		reply: message.GetReply{From: keystate.FromPeer, Item: message.Item{Data: data}},
 		wire:  transport.Response{Value: data, Source: "peer"},
 		from:  keystate.FromPeer,
@@ -72,8 +72,8 @@ func getReplyCases() []getReplyCase {
 		from:  keystate.FromPeer,
 	}, {
 		name:  "not the owner",
-		reply: message.DeclineAsNotOwner("b", time.Second),
-		wire:  transport.Response{Code: transport.NotCached, Text: "b does not own the key", Waited: time.Second},
+		reply: message.DeclineAsNotOwner("b"),
+		wire:  transport.Response{Code: transport.NotCached, Text: "b does not own the key"},
 		from:  keystate.FromPeer,
 	}, {
 		name:  "declined",

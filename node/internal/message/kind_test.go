@@ -29,9 +29,7 @@ func read(r *transport.Request) any {
 		return message.ReadHandoff(r)
 	case message.KindHold:
 		return message.ReadHold(r)
-	case message.KindConfirmation:
-		return message.ReadConfirmation(r)
-	case message.KindHandoffBatch, message.KindSnapshot, message.KindLease:
+	case message.KindHandoffBatch, message.KindSnapshot, message.KindViews, message.KindLease:
 		return message.Payload(r)
 	default:
 		return nil
@@ -104,10 +102,10 @@ func peekCases() []requestCase {
 	}, {
 		name: "Peek that accepts a stale value",
 		send: func(ctx context.Context, to *member) {
-			message.Peek{AcceptsStale: true, Insist: true}.Send(ctx, to.peer, "g", "k")
+			message.Peek{AcceptsStale: true, Insist: true, View: 9}.Send(ctx, to.peer, "g", "k")
 		},
-		wire: transport.Request{Op: transport.Get, Group: "g", Key: "k", CachedOnly: true, Stale: true},
-		kind: message.KindPeek, read: message.Peek{AcceptsStale: true},
+		wire: transport.Request{Op: transport.Get, Group: "g", Key: "k", CachedOnly: true, Stale: true, View: 9},
+		kind: message.KindPeek, read: message.Peek{AcceptsStale: true, View: 9},
 	}, {
 		name: "Peek of many keys",
 		wire: transport.Request{Op: transport.GetMany, Group: "g", Keys: keys, CachedOnly: true},
@@ -164,23 +162,18 @@ func propagationCase(name string, m message.Propagation, wire transport.Request)
 }
 
 func propagationCases() []requestCase {
-	store := message.Propagation{Action: message.StoreKey, FromOwner: true, Key: "k", Entry: entry}
-	backup := store
-	backup.IfHolder = true
+	store := message.Propagation{Action: message.StoreKey, View: 9, Key: "k", Entry: entry}
 	set := transport.Request{
-		Op: transport.Set, Group: "g", Key: "k", Value: data, Version: 21, Sent: 21,
+		Op: transport.Set, Group: "g", Key: "k", Value: data, Version: 21, View: 9,
 		TTL: time.Minute, Flags: 22, Touched: 23, Life: "life",
 	}
-	setIfHolder := set
-	setIfHolder.CachedOnly = true
 	version := message.Entry{Version: 21}
 	outdated := message.Propagation{Action: message.RemoveKey, Key: "k", Entry: version}
-	hold := message.Hold{Prefix: "p", ID: 41, From: 42, Ring: 43}
+	hold := message.Hold{Prefix: "p", ID: 41, From: 42}
 	return []requestCase{
 		propagationCase("StoreKey", store, set),
-		propagationCase("StoreKey for a backup", backup, setIfHolder),
-		propagationCase("RemoveKey", backup.AsRemoval(),
-			transport.Request{Op: transport.Remove, Group: "g", Key: "k", Version: 21, Sent: 21}),
+		propagationCase("RemoveKey", store.AsRemoval(),
+			transport.Request{Op: transport.Remove, Group: "g", Key: "k", Version: 21, View: 9}),
 		propagationCase("RemovePrefix", message.Propagation{Action: message.RemovePrefix, Key: "p", Entry: version, Hold: 41},
 			transport.Request{Op: transport.RemovePrefix, Group: "g", Key: "p", Version: 21, Sent: 41}),
 		propagationCase("Purge", message.Propagation{Action: message.Purge, Entry: version, Hold: 41},
@@ -194,7 +187,7 @@ func propagationCases() []requestCase {
 			name: "Hold",
 			send: func(ctx context.Context, to *member) { hold.Send(ctx, to.peer, "g") },
 			wire: transport.Request{
-				Op: transport.Order, Group: "g", Key: "p", Sender: 42, Change: &transport.Change{Op: 18, ID: 41, CAS: 43},
+				Op: transport.Order, Group: "g", Key: "p", Sender: 42, Change: &transport.Change{Op: 18, ID: 41},
 			},
 			kind: message.KindHold, read: hold,
 		},
@@ -204,9 +197,9 @@ func propagationCases() []requestCase {
 func handoffCases() []requestCase {
 	fresh := message.Handoff{Key: "k", Entry: entry}
 	stale := message.Handoff{Key: "k", Entry: message.Entry{Data: data, Version: 21, Sent: expiry.Sent{Life: "life", Stale: true}}}
-	forwarded := message.Propagation{Action: message.StoreKey, Key: "k", Entry: entry}
 	set := transport.Request{
 		Op: transport.Set, Group: "g", Key: "k", Value: data, Version: 21, TTL: time.Minute, Flags: 22, Touched: 23, Life: "life",
+		CachedOnly: true,
 	}
 	checked := message.Handoff{Key: "k", Entry: entry, Check: message.Check{Expires: 1 << 62}}
 	checkedSet := set
@@ -222,29 +215,21 @@ func handoffCases() []requestCase {
 	}, {
 		name: "Handoff of a stale value",
 		send: func(ctx context.Context, to *member) { _, _ = stale.Send(ctx, to.peer, "g") },
-		wire: transport.Request{Op: transport.Set, Group: "g", Key: "k", Value: data, Version: 21, Life: "life", Stale: true},
+		wire: transport.Request{Op: transport.Set, Group: "g", Key: "k", Value: data, Version: 21, Life: "life", Stale: true, CachedOnly: true},
 		kind: message.KindHandoff, read: stale,
 	}, {
-		name: "StoreKey that is forwarded",
-		send: func(ctx context.Context, to *member) { _, _ = forwarded.Send(ctx, to.peer, "g") },
-		wire: set, kind: message.KindHandoff, read: fresh,
-	}, {
 		name: "batch of Handoffs",
-		send: func(ctx context.Context, to *member) { _, _ = message.SendHandoffBatch(ctx, to.peer, "g", data, 24) },
-		wire: transport.Request{Op: transport.Order, Group: "g", Change: &transport.Change{Op: 23, Data: data, Expires: 24}},
+		send: func(ctx context.Context, to *member) { _, _ = message.SendHandoffBatch(ctx, to.peer, "g", 9, data, 24) },
+		wire: transport.Request{Op: transport.Order, Group: "g", View: 9, Change: &transport.Change{Op: 23, Data: data, Expires: 24}},
 		kind: message.KindHandoffBatch, read: data,
 	}}
 }
 
 func serviceCases() []requestCase {
-	confirmation := message.Confirmation{From: "a", Data: data, Version: 51, Clock: 52}
 	return []requestCase{{
-		name: "Confirmation",
-		send: func(ctx context.Context, to *member) { _, _ = confirmation.Send(ctx, to.peer) },
-		wire: transport.Request{
-			Op: transport.Order, Group: "\x00tenure", Key: "a", Sent: 51, Change: &transport.Change{Op: 21, Data: data, Expires: 52},
-		},
-		kind: message.KindConfirmation, read: confirmation,
+		name: "messages about views",
+		wire: transport.Request{Op: transport.Order, Group: transport.ViewGroup, Key: "label", Change: &transport.Change{Op: 21, Data: data}},
+		kind: message.KindViews, read: data,
 	}, {
 		name: "AskAboutSnapshot",
 		send: func(ctx context.Context, to *member) { _, _ = message.AskAboutSnapshot(ctx, to.peer, data, 51) },
@@ -257,7 +242,7 @@ func serviceCases() []requestCase {
 		kind: message.KindLease, read: data,
 	}, {
 		name: "Get for a service",
-		wire: transport.Request{Op: transport.Get, Group: "\x00tenure", Key: "k"},
+		wire: transport.Request{Op: transport.Get, Group: transport.ViewGroup, Key: "k"},
 		kind: message.KindUnknown,
 	}, {
 		name: "unknown operation of a service",
@@ -342,7 +327,7 @@ func TestIsRemovalMatchesOnlyInvalidations(t *testing.T) {
 // FuzzKindOf builds the requests that a server can deliver: their operation is known, and they have
 // a Change if and only if it needs one.
 func FuzzKindOf(f *testing.F) {
-	for _, group := range []string{"g", "\x00", "\x00member", "\x00tenure", "\x00snapshot", "\x00lend"} {
+	for _, group := range []string{"g", "\x00", "\x00member", transport.ViewGroup, "\x00snapshot", "\x00lend"} {
 		for op := range uint8(transport.Order) {
 			f.Add(op, group, uint8(0), false, uint64(0), uint64(0))
 			f.Add(op, group, uint8(1), true, uint64(math.MaxUint64), uint64(1))

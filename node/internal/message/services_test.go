@@ -11,7 +11,7 @@ import (
 )
 
 func TestServicesReserveOnlyTheirOwnNames(t *testing.T) {
-	for _, group := range []string{"\x00member", "\x00tenure", "\x00snapshot", "\x00lend", "\x00load", "\x00mail"} {
+	for _, group := range []string{"\x00member", transport.ViewGroup, "\x00snapshot", "\x00lend", "\x00load", "\x00mail"} {
 		wantEqual(t, group, message.IsService(group), true)
 		wantEqual(t, group[1:], message.IsService(group[1:]), false)
 		wantEqual(t, group+"s", message.IsService(group+"s"), false)
@@ -20,8 +20,8 @@ func TestServicesReserveOnlyTheirOwnNames(t *testing.T) {
 }
 
 func TestServiceRepliesKeepTheirFields(t *testing.T) {
-	answer := message.Answer{Data: data, Version: 1, Clock: 2}
-	wantEqual(t, "answer", answer.Encode(), transport.Response{Value: data, Version: 1, Clock: 2})
+	answer := message.Answer{Data: data, Version: 1}
+	wantEqual(t, "answer", answer.Encode(), transport.Response{Value: data, Version: 1})
 	answer.Err = errWhy
 	wantEqual(t, "no answer", answer.Encode(), transport.Response{Code: transport.Unsupported, Text: "why"})
 	wantEqual(t, "lease", message.LeaseReply(data, nil), transport.Response{Value: data})
@@ -31,10 +31,8 @@ func TestServiceRepliesKeepTheirFields(t *testing.T) {
 
 func TestServicesReturnTheirAnswers(t *testing.T) {
 	overBoth(t, func(t *testing.T, m *member) {
-		want := message.Answer{Data: data, Version: 1, Clock: 2}
+		want := message.Answer{Data: data, Version: 1}
 		m.replyWith(want.Encode())
-		answer, err := message.Confirmation{From: "a"}.Send(t.Context(), m.peer)
-		wantEqual(t, "confirmation", []any{answer, err}, []any{want, nil})
 		got, err := message.AskAboutSnapshot(t.Context(), m.peer, nil, 1)
 		wantEqual(t, "snapshot", []any{got, err}, []any{data, nil})
 		got, err = message.SendLease(t.Context(), m.peer, "g", nil)
@@ -47,9 +45,7 @@ func TestServicesFailWithTheCodeOfTheReply(t *testing.T) {
 		for _, code := range errorCodes() {
 			want := fmt.Errorf("%s: why", code)
 			m.failWith(code)
-			_, err := message.Confirmation{From: "a"}.Send(t.Context(), m.peer)
-			wantEqual(t, "confirmation", err, want)
-			_, err = message.AskAboutSnapshot(t.Context(), m.peer, nil, 1)
+			_, err := message.AskAboutSnapshot(t.Context(), m.peer, nil, 1)
 			wantEqual(t, "snapshot", err, want)
 			_, err = message.SendLease(t.Context(), m.peer, "g", nil)
 			wantEqual(t, "lease", err, want)

@@ -16,8 +16,8 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// The requests and responses in these tests are those of wire version 1, with literal
-// numbers and names. Only LoadAge is newer. If one must change, clusters break during an upgrade.
+// The requests and responses in these tests have literal numbers and names. If one must change, so
+// must the wire version.
 
 // member is a real server with the name "b", and the connection to it. It records the requests.
 type member struct {
@@ -56,12 +56,12 @@ func newMember(t *testing.T, plain bool) *member {
 	set := new(peers.Set)
 	set.Init(peers.Config{
 		Self: peers.Member{Name: "a", Weight: 1}, Context: t.Context(), Clock: m.clock, Tasks: new(task.Scope),
-		Connect:  func(peers.Member, peers.Process, bool) *transport.Client { return m.client },
-		OnChange: func(*peers.View) {}, OnUp: func() {},
+		Connect:  func(peers.Target) *transport.Client { return m.client },
+		OnChange: func(_, _ *peers.View) {},
 	})
 	t.Cleanup(set.Close)
 	set.SetStatic("a", []membership.Member{{Name: "a", Weight: 1}, {Name: "b", HTTPAddr: addr, Weight: 1}})
-	m.peer = set.View().Find("b")
+	m.peer = set.View().FindAny("b")
 	return m
 }
 

@@ -34,7 +34,7 @@ const (
 	maxRateSlots = 4096
 
 	// HotQPS is the rate at which a key is hot, in queries per second from all peers together. A
-	// hot key is refreshed ahead of expiry, and peers that get no leases cache its value briefly.
+	// hot key is refreshed ahead of expiry.
 	HotQPS = 10
 )
 

@@ -10,14 +10,14 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/authority"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
-	"github.com/p2pcache/p2pcache/node/internal/memberstate"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/task"
-	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
 
@@ -29,13 +29,16 @@ func newStore(t *testing.T) (*visibility.Store, *hlc.Clock) {
 	// Without goroutines, the entries of a removed prefix stay in the cache.
 	tasks := new(task.Scope)
 	tasks.Close(0)
+	members := new(peers.Set)
+	members.Init(peers.Config{Self: peers.Member{Name: "a", Weight: 1}, Context: t.Context(), Tasks: tasks, Clock: clock})
+	s.Authority, s.Members = new(authority.Node), members.NewGroupRing("g", 0)
 	keys.Init(keystate.Config{
-		Recheck: &s.Recheck, MemberState: new(memberstate.Node), Context: t.Context(), Tasks: tasks, Clock: clock,
+		Recheck: &s.Recheck, Authority: s.Authority, Context: t.Context(), Tasks: tasks, Clock: clock,
 		Cache: cache, Hash: xxhash.Sum64String,
 	})
 	policy := &expiry.Policy{Clock: clock}
 	policy.SetTimes(expiry.Times{StaleFor: time.Minute})
-	s.Raw, s.Expiry, s.KeyState, s.Tenure = cache, policy, keys, new(tenure.Node)
+	s.Raw, s.Expiry, s.KeyState = cache, policy, keys
 	s.Near = new(nearcache.Node).NewCoordinator(nearcache.CoordinatorConfig{Cache: cache, KeyState: keys, Recheck: &s.Recheck})
 	return s, clock
 }
@@ -53,7 +56,7 @@ func uses(s *visibility.Store, key string) string {
 func TestStaleValueIsServedAndHandedOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, clock := newStore(t)
-		e := s.Expiry.Outcome(keystate.Answer{Data: []byte("v"), TTL: time.Second}, lru.Owned).Keep
+		e := s.Expiry.Outcome(keystate.Answer{Data: []byte("v"), TTL: time.Second}).Keep
 		e.Version = clock.Now()
 		s.KeyState.PutIfNewer(1, "a", *e)
 		if got := uses(s, "a"); strings.Contains(got, "false") {
@@ -82,7 +85,7 @@ func TestTheEntriesOfARemovedPrefixAreHidden(t *testing.T) {
 	}
 }
 
-// The heartbeat or the journal that ends the hiding skips an entry that has expired meanwhile.
+// The heartbeat that ends the hiding skips an entry that has expired meanwhile.
 func TestLongReadSkipsEntriesExpiredBeforeReveal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := newStore(t)
@@ -95,4 +98,21 @@ func TestLongReadSkipsEntriesExpiredBeforeReveal(t *testing.T) {
 			s.Recheck.Reveal()
 		})
 	})
+}
+
+func TestEntriesAreHiddenWithoutALease(t *testing.T) {
+	s, clock := newStore(t)
+	s.KeyState.PutIfNewer(1, "a", lru.Entry{Kind: lru.Owned, Version: clock.Now()})
+	s.Authority.Init(authority.Config{})
+	if got := uses(s, "a"); strings.Contains(got, "true") {
+		t.Error(got)
+	}
+	s.ReadManyChecked([]string{"a"}, new(visibility.Verdict), func(_ int, found bool) {
+		if found {
+			t.Error("a read of many keys finds the entry")
+		}
+	})
+	if !s.PeekInView("a", new(visibility.Verdict)) {
+		t.Error("a member of the same view does not get the entry")
+	}
 }

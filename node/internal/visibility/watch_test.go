@@ -28,7 +28,7 @@ func newWatched(t *testing.T) watched {
 }
 
 func (s watched) set(key, value string, ttl time.Duration) {
-	e := s.Expiry.Outcome(keystate.Answer{Data: []byte(value), TTL: ttl}, lru.Owned).Keep
+	e := s.Expiry.Outcome(keystate.Answer{Data: []byte(value), TTL: ttl}).Keep
 	e.Version = s.clock.Now()
 	s.Raw.Set(key, *e)
 }
