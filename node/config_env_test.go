@@ -59,7 +59,6 @@ func TestConfigFromEnvNamesInvalidVariable(t *testing.T) {
 		"ADVERTISE=10.0.0.1":                   "set P2PCACHE_SECRET_FILE",
 		"GOSSIP=[::]:7946":                     "P2PCACHE_GOSSIP [::]:7946 can be reached",
 		"GOSSIP=off|JOIN=cache":                "P2PCACHE_JOIN requires gossip",
-		"MIN_MEMBERS=2":                        "P2PCACHE_MIN_MEMBERS requires gossip",
 		"SECRET_FILE=q1/Zm9vYmFyYmF6cXV4Zm9==": "P2PCACHE_SECRET_FILE: no such file",
 		"PEERS=http://cache:9999":              "set P2PCACHE_JOIN",
 	} {

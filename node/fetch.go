@@ -102,7 +102,10 @@ func holdersToAsk(v *peers.View, dst []*peers.Peer, hash uint64) []*peers.Peer {
 	if len(holders) == 0 || holders[0].IsSelf() {
 		return nil
 	}
-	return peers.WithoutSelf(holders)
+	if i := slices.Index(holders, peers.Self); i > 0 { // peers.WithoutSelf would move dst to the heap
+		return append(holders[:i], holders[i+1:]...)
+	}
+	return holders
 }
 
 // passOver advances past a holder that gave no usable reply. If the keys have moved, the fetch
@@ -130,8 +133,9 @@ func (f *fetch) startOver(ctx context.Context) bool {
 }
 
 const (
-	// excludedWithin is how many terms after its first failure an owner is usually excluded.
-	excludedWithin = 3
+	// excludedWithin is how many terms after its first failure an owner is excluded, even if
+	// gossip does not declare it dead.
+	excludedWithin = 7
 
 	// nextOwnerPoll is how often awaitNextOwner looks whether the owner answers again.
 	nextOwnerPoll = 50 * time.Millisecond

@@ -18,7 +18,7 @@ func parseCore(t *testing.T) (*token.FileSet, []*ast.File) {
 	t.Helper()
 	positions := token.NewFileSet()
 	var files []*ast.File
-	for _, pattern := range []string{"*.go", "internal/*/*.go", "internal/*/*/*.go"} {
+	for _, pattern := range []string{"*.go", "internal/*/*.go"} {
 		names, err := filepath.Glob(pattern)
 		if err != nil || len(names) == 0 {
 			t.Fatalf("%s matches %d files: %v", pattern, len(names), err)

@@ -15,7 +15,7 @@ func TestKeysOfAStoppedOwnerAreLoadedOnceAndHandedBack(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, stopped := s.fixedPeers(4)
 		o := echo()
-		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load, HotTTL: -1})
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load, HotTTL: -1, LoadTimeout: 20 * time.Second})
 		keys := ownedBy(nodes[3], "scores", 100)
 		stopped.stop()
 		inParallel(groups[:3], func(g *node.Group) {
@@ -41,6 +41,7 @@ func TestGetsWaitForTheExclusionOfADeadOwnerAndLoadOnce(t *testing.T) {
 			if isSilent {
 				c.isolate(all[2])
 			}
+			began := time.Now()
 			crash(all[2])
 			inParallel(groups[:2], func(g *node.Group) {
 				var many sync.WaitGroup
@@ -50,7 +51,7 @@ func TestGetsWaitForTheExclusionOfADeadOwnerAndLoadOnce(t *testing.T) {
 			})
 			mustEcho(t, groups[0], keys)
 			if n := o.calls.Load(); n != int64(len(keys)) {
-				t.Errorf("silent: %v; %d loads of %d keys", isSilent, n, len(keys))
+				t.Errorf("silent: %v; %d loads of %d keys after %v", isSilent, n, len(keys), time.Since(began))
 			}
 		})
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"reflect"
+	"time"
 
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/node"
@@ -50,7 +51,9 @@ func seal(n *node.Node) { authorityOf(n).Stop() }
 // peekAt asks a member for what it holds of a key, and reports whether it holds anything.
 func peekAt(g *node.Group, member, key string) bool {
 	v := inspect.Of(g).View()
-	_, err := message.Peek{View: v.Tag}.Send(context.Background(), v.Find(member), g.Name(), key)
+	ctx, cancel := context.WithTimeout(context.Background(), 250*time.Millisecond)
+	defer cancel()
+	_, err := message.Peek{View: v.Tag}.Send(ctx, v.Find(member), g.Name(), key)
 	return err == nil
 }
 

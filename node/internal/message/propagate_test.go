@@ -11,11 +11,9 @@ import (
 )
 
 func TestAckHasTheCodeOfItsError(t *testing.T) {
-	missed := &message.UnreachableError{Members: []string{"c", "d"}, Err: errWhy}
 	for err, want := range map[error]transport.Response{
 		nil:                   {},
-		missed:                {Code: transport.Unreachable, Text: "could not reach c, d: why"},
-		message.ErrLeft:       {Code: transport.Unavailable, Text: "this member has left the cluster"},
+		message.ErrNoGroup:    {Code: transport.Unavailable, Text: "this member does not have the group"},
 		message.ErrSuperseded: {Code: transport.Superseded, Text: "the same or a newer version of the key already exists"},
 		context.Canceled:      {Code: transport.Timeout, Text: "context canceled"},
 	} {
@@ -27,34 +25,29 @@ func TestAckHasTheCodeOfItsError(t *testing.T) {
 func TestPropagationHasAnAckForEachCode(t *testing.T) {
 	special := map[transport.Code]message.Ack{
 		transport.OK:           {Version: 7},
-		transport.Unreachable:  {Version: 7, Err: &message.UnreachableError{Err: errWhy}},
 		transport.Superseded:   {Err: &message.Refusal{Code: transport.Superseded, Text: "why"}},
 		transport.TooLarge:     {Err: &message.Refusal{Code: transport.TooLarge, Text: "why"}},
+		transport.BadRequest:   {Err: &message.Refusal{Code: transport.BadRequest, Text: "why"}},
+		transport.NotCached:    {Err: &message.Refusal{Code: transport.NotCached, Text: "why"}},
 		transport.UnknownGroup: {Err: message.ErrNoGroup},
 		transport.Conflict:     {Err: message.ErrUnproven},
-		transport.Unavailable:  {Err: message.ErrLeft},
 	}
 	overBoth(t, func(t *testing.T, m *member) {
 		for _, action := range []message.Action{message.StoreKey, message.RemoveKey, message.RemovePrefix} {
 			for _, code := range transport.Codes() {
 				want, ok := special[code]
+				var wantErr error // the sender retries
 				if !ok {
-					want.Err = &message.UnreachableError{Members: []string{"b"}, Err: fmt.Errorf("%s: why", code)}
+					wantErr = fmt.Errorf("%s: why", code)
 				}
 				m.replyWith(transport.Response{Code: code, Text: "why", Version: 7})
 				write := message.Propagation{Action: action, Key: "k", Entry: message.Entry{Version: 3}}
 				got, err := write.Send(t.Context(), m.peer, "g")
-				wantEqual(t, code, err, nil)
+				wantEqual(t, code, err, wantErr)
 				wantEqual(t, code, got, want)
 			}
 		}
 	})
-}
-
-func TestPropagationNeedNotReachAMemberWithoutTheGroup(t *testing.T) {
-	if !errors.Is(message.ErrNoGroup, message.ErrLeft) {
-		t.Error("ErrNoGroup does not wrap ErrLeft")
-	}
 }
 
 func TestHoldSucceedsAtAMemberWithoutTheGroup(t *testing.T) {
