@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -29,6 +30,7 @@ type fetch struct {
 	view     *peers.View // the view from which the holders are chosen
 	passed   int         // number of holders already tried without success
 	asked    bool        // a request was sent, so Began is no longer the present time
+	declined time.Time   // when a member first denied owning the key
 	withheld error       // a reply that the key may exist, but cannot be read
 }
 
@@ -399,13 +401,16 @@ func (g *Group) takeReply(b *nearcache.Borrowing, key string, reply *message.Get
 	}
 }
 
-// awaitSameRing is called after a member has declined a Get because, in its view, it does not own the
-// key. All members soon have the same view, so awaitSameRing waits briefly and returns true, and the
-// fetch restarts. It returns false if that has taken too long.
+// awaitSameRing is called after a member has declined a Get because, in its view, it does not own
+// the key. All members soon have the same view, so awaitSameRing waits briefly and returns true, and
+// the fetch restarts. It returns false if that has taken too long.
 func (f *fetch) awaitSameRing(ctx context.Context) bool {
 	g := f.group
-	waited := time.Since(f.Began)
-	if waited > min(excludedWithin*g.node.authority.Term(), g.loadTimeout()/2) {
+	f.declined = cmp.Or(f.declined, time.Now())
+	waited := time.Since(f.declined)
+	ctx, cancel := g.loads.Patience(ctx, f.Since)
+	defer cancel()
+	if ctx.Err() != nil || waited > excludedWithin*g.node.authority.Term() {
 		return false
 	}
 	select {

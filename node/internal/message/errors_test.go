@@ -15,6 +15,6 @@ func TestMergeNamesEachMemberOnce(t *testing.T) {
 	wantEqual(t, "no error", message.Merge(nil, nil), nil)
 	wantEqual(t, "no members", message.Merge(forwarded), forwarded)
 	wantEqual(t, "members", message.Merge(nil, forwarded, first, second), merged)
-	wantEqual(t, "a refusal", message.Merge(first, message.ErrLeft, second), message.ErrLeft)
+	wantEqual(t, "a refusal", message.Merge(first, message.ErrSuperseded, second), message.ErrSuperseded)
 	wantEqual(t, "the members of an argument", first.Members, []string{"d", "c"})
 }
