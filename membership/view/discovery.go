@@ -320,7 +320,9 @@ func (n *Node) onStanding(from Peer, h *Hello) {
 		}
 		return
 	}
-	if n.isEstablished() && theirs.Working && theirs.outranks(n.standing()) {
+	// A late Hello from a member that has died since is of another cluster if it was half of the view.
+	isBehind := n.history.index(h.Knows) >= 0
+	if n.isEstablished() && theirs.Working && !isBehind && theirs.outranks(n.standing()) {
 		n.renew()
 	}
 	if theirs.Established && !n.isEstablished() {
