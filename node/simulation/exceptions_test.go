@@ -54,7 +54,6 @@ func (s *simulation) whyUnknown(w *state, c call, hasOrigin bool) excuse {
 	s.observe()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	const merge = "a merge keeps the winner's values"
 	reader, writer := &c.at.observed, &w.by.observed
 	switch {
 	case c.at == w.by && reader.isLone && reader.aloneUntil == ongoing:
@@ -66,6 +65,9 @@ func (s *simulation) whyUnknown(w *state, c call, hasOrigin bool) excuse {
 	case !hasOrigin:
 		return merge
 	}
+	if why := s.whyRestoredLocked(w, c, hasOrigin); why != none {
+		return why
+	}
 	for _, p := range s.periods {
 		switch {
 		case p.split == none, w.acked < p.splitAt, w.told > p.until:
@@ -74,7 +76,7 @@ func (s *simulation) whyUnknown(w *state, c call, hasOrigin bool) excuse {
 		case !hasOrigin:
 			return merge
 		case slices.ContainsFunc(s.members, func(m *member) bool { return m.endedAt() >= w.told && m.endedAt() <= p.until }):
-			return "a merge loses the invalidations of the dead"
+			return deadLoser
 		}
 	}
 	return none
@@ -86,6 +88,64 @@ const (
 	newSeeds        excuse = "most seeds have restarted"
 	hiddenSuccessor excuse = "a hidden successor"
 )
+
+// What a merge does not repair.
+const (
+	merge     excuse = "a merge keeps the winner's values"
+	deadLoser excuse = "a merge loses the invalidations of the dead"
+)
+
+// lastStop is a time in which the members that have stopped last are down. They restore their
+// snapshots without waiting for a cluster that others found meanwhile.
+type lastStop struct {
+	span
+	dirs []string
+}
+
+// noteLastStopLocked begins a lastStop if no member stays.
+func (s *simulation) noteLastStopLocked() {
+	if s.snapshots == "" || slices.ContainsFunc(s.runningLocked(), func(m *member) bool { return m.wrong == "" }) {
+		return
+	}
+	stop := &lastStop{span: span{s.now(), ongoing}}
+	for _, m := range s.members {
+		if !m.process.isDead() {
+			stop.dirs = append(stop.dirs, m.dir)
+		}
+	}
+	s.lastStops = append(s.lastStops, stop)
+}
+
+// noteBackLocked ends each lastStop whose members all agree with the others.
+func (s *simulation) noteBackLocked(agreed []*member) {
+	isBack := func(dir string) bool {
+		return slices.ContainsFunc(agreed, func(m *member) bool { return m.dir == dir })
+	}
+	for _, stop := range s.lastStops {
+		if stop.until == ongoing && holdsForAll(stop.dirs, isBack) {
+			stop.until = s.now()
+		}
+	}
+}
+
+// whyRestoredLocked is whyUnknown for a write during a lastStop. Its cluster meets the restored one
+// once all members are back.
+func (s *simulation) whyRestoredLocked(w *state, c call, hasOrigin bool) excuse {
+	if !slices.ContainsFunc(s.lastStops, func(stop *lastStop) bool { return stop.from <= w.acked && w.told <= stop.until }) {
+		return none
+	}
+	i := slices.IndexFunc(s.troubles, func(t *trouble) bool { return t.onDisk && t.during(w.told, w.acked) })
+	switch {
+	case i < 0:
+		return none
+	case c.began <= s.troubles[i].until:
+		return seedless
+	case !hasOrigin:
+		return merge
+	}
+	isFaulty := func(l loss) bool { return l.member == nil && s.troubles[i].during(l.at, l.at) }
+	return when(slices.ContainsFunc(s.periods, func(p *period) bool { return slices.ContainsFunc(p.losses, isFaulty) }), deadLoser)
+}
 
 // whySplitLocked returns why a member may found a second cluster now.
 func (s *simulation) whySplitLocked(m *member, running []*member) excuse {

@@ -390,6 +390,7 @@ func (s *simulation) end(m *member) {
 	s.observe()
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.noteLastStopLocked()
 	running := len(s.runningLocked())
 	for _, t := range s.troubles {
 		if t.until == ongoing {

@@ -228,6 +228,9 @@ func (s *simulation) noteAgreement() {
 	case isAgreed && !wasAgreed:
 		s.disagree[last].until = now
 	}
+	if isAgreed {
+		s.noteBackLocked(healthy)
+	}
 	p := s.period()
 	if !isAgreed || p.tag == healthy[0].authority.View().Tag || (len(p.losses) > 0 && now < p.losses[len(p.losses)-1].at+inspectEvery) {
 		return
