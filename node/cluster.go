@@ -26,12 +26,12 @@ type Member struct {
 	Zone       string
 	Weight     int
 
-	// Draining means that the member owns no keys, because it is leaving or Unreached. It still
-	// answers requests.
+	// Draining means that the member is leaving or Unreached. It still answers requests.
 	Draining bool
 
 	// Unreached means that the other members have not yet connected to this member's advertised
-	// addresses, or can no longer connect. Such a member caches nothing.
+	// addresses, or can no longer connect. Such a member owns no keys and caches nothing, unless
+	// only its gossip address is affected.
 	Unreached bool
 }
 

@@ -51,8 +51,12 @@ func networkFaults() []Scenario {
 		{"unreachable-gossip", "where only HTTP gets through", []string{"th dport 7946 drop"}, true},
 		{"unreachable-http", "where only gossip gets through", []string{"tcp dport 9999 drop"}, false},
 	} {
+		ring := "it never enters the ring"
+		if f.httpPasses {
+			ring = "it enters the ring once, because views use HTTP"
+		}
 		all = append(all, Scenario{
-			Name: f.name, About: fmt.Sprintf("a member joins with an address %s: no failed Gets; no value lost; the others' ring never changes; after 5s their loads, writes and p99 are as before; two members log the cause", f.where),
+			Name: f.name, About: fmt.Sprintf("a member joins with an address %s: no failed Gets; no value lost; %s; after 5s the others' loads, writes and p99 are as before; two members log the cause", f.where, ring),
 			nodes: 3, machines: true, noOrigin: true, writes: 20, steady: longSteady, run: func(r *Run) error { return unreachable(r, f) },
 		})
 	}
@@ -237,12 +241,12 @@ func unreachable(r *Run, f firewall) error {
 	}
 	r.sleep(unreachableGrace)
 	r.checkSteady()
-	r.none("ring changes", logged(healthy, ringChanged)-before)
-	r.none("values lost", r.lost())
-	unreached := stray.HTTPAddr()
+	unreached, changes := stray.HTTPAddr(), 0
 	if f.httpPasses {
-		unreached = stray.GossipAddr()
+		unreached, changes = stray.GossipAddr(), len(healthy)
 	}
+	r.atMost("ring changes", float64(logged(healthy, ringChanged)-before), float64(changes))
+	r.none("values lost", r.lost())
 	unreached = net.JoinHostPort(addr.String(), unreached[strings.LastIndexByte(unreached, ':')+1:])
 	r.mustLog("the member", []*cluster.Node{stray}, "other members cannot reach this member at "+unreached)
 	r.mustLog("another member", healthy, "cannot reach", stray.Name, unreached)

@@ -16,7 +16,7 @@ const (
 	maxRefusal = 3 * time.Second
 
 	// refusalGap separates two faults. Otherwise they would add up to one that is longer than
-	// maxRefusal, and that takes a member off the ring.
+	// maxRefusal, and that gets a member excluded.
 	refusalGap = time.Second
 
 	// fewReloads is how many keys may be loaded again when all are read after the deploy.
