@@ -133,8 +133,8 @@ func (n *Node) tickDiscovery() {
 
 // shouldGiveUp reports whether this identity has no future in its cluster.
 func (n *Node) shouldGiveUp() bool {
-	if n.isApplying() {
-		return !n.hasRecent(n.applied.at)
+	if n.isApplying() { // a slow leader may have admitted it, and would have to exclude it
+		return n.now > n.applied.at+excludeTerms*n.profile.Term
 	}
 	if n.isWorking() || n.now <= n.awake+n.term {
 		return false
