@@ -106,19 +106,22 @@ func (n *Node) NewClaim(name string) *Claim {
 }
 
 // Open announces the group. The member must already answer requests for it. Open usually returns
-// once all members know of the group. Otherwise calls wait for that.
-func (c *Claim) Open(replicas int, hasLoader bool, originID string) {
+// once all members know of the group. Otherwise calls wait for that. isOneOfMany is true if the caller
+// must not wait for a further view either: see openBurst.
+func (c *Claim) Open(replicas int, hasLoader bool, originID string) (isOneOfMany bool) {
 	n, g := c.Node, c.Members.Group()
 	g.Replicas, g.HasLoader = uint32(min(replicas, math.MaxInt32)), hasLoader
 	if hasLoader {
 		g.Origin = originTag(originID)
 	}
 	n.claims.change(n, func() { n.claims.groups[c] = g })
-	if n.claims.mayWait() && n.Serves() {
+	isOneOfMany = !n.claims.mayWait()
+	if !isOneOfMany && n.Serves() {
 		ctx, cancel := context.WithTimeout(n.cfg.Context, openWait)
 		defer cancel()
 		c.AwaitAnnounced(ctx)
 	}
+	return isOneOfMany
 }
 
 func originTag(id string) uint64 {

@@ -113,14 +113,16 @@ func (k *Keeper) expect(all []*restore) {
 // Restore restores a group that is open, if the snapshot has it. If the member has been alone, and
 // serves alone, that is done when Restore returns. That needs a single file: the restores wait for
 // each other.
-func (k *Keeper) Restore() {
+//
+// Each restore needs two views. If mayWait is false, Restore never waits, so that groups share them.
+func (k *Keeper) Restore(mayWait bool) {
 	rs := k.restores.Load()
 	for _, r := range rs.list() {
 		if !r.isParked() && !k.Node.cfg.Tasks.Go(func() { r.run(k) }) {
 			r.run(k)
 		}
 	}
-	if len(rs.list()) != 1 || !rs.all[0].wasAlone() {
+	if !mayWait || len(rs.list()) != 1 || !rs.all[0].wasAlone() {
 		return
 	}
 	for rs.ended.Err() == nil && rs.all[0].needsNobody() {
