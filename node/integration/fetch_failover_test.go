@@ -3,7 +3,6 @@ package integration_test
 import (
 	"context"
 	"fmt"
-	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -43,9 +42,6 @@ func TestGetsWaitForTheExclusionOfADeadOwnerAndLoadOnce(t *testing.T) {
 				c.isolate(all[2])
 			}
 			began := time.Now()
-			o.answer = func(_ context.Context, key string) (node.Value, error) {
-				t.Log("DBG", isSilent, slices.Index(keys, key), time.Since(began))
-				return node.Value{Data: []byte(key)}, nil
 			crash(all[2])
 			inParallel(groups[:2], func(g *node.Group) {
 				var many sync.WaitGroup
