@@ -32,7 +32,7 @@ type recall struct {
 // Recall implements origin.Config.Recall. ctx is that of the owner's load.
 func (reg *Registry) Recall(ctx context.Context, keys []string) []origin.Recalled {
 	recalls := reg.sortByLessee(keys)
-	if len(recalls) == 0 {
+	if len(recalls) == 0 || !reg.Loads.Store.Authority.Serves() { // it may be cut off from the lessees
 		return nil
 	}
 	run := keystate.RunOf(ctx)
