@@ -136,7 +136,6 @@ func TestAnUpdateCostsFewRequests(t *testing.T) {
 		const rows, perPage = 300, 10
 		s, groups := c.shop(defaults, defaults), []string{memo.TagsGroup, "rows", "sums", "pages"}
 		pageOf := func(id int) span { return span{id / perPage * perPage, id/perPage*perPage + perPage} }
-		time.Sleep(5 * time.Minute) // after a join, loads ask the former owners first
 		for id := range rows {
 			s.wantPage(pageOf(id), fmt.Sprint(perPage))
 		}
@@ -167,7 +166,6 @@ func TestColdKeysShareRequests(t *testing.T) {
 				return found, nil
 			}}
 		})
-		time.Sleep(5 * time.Minute) // see TestAnUpdateCostsFewRequests
 		c.delay(time.Millisecond)
 		before := c.requests(memo.TagsGroup, "rows")
 		for from := 0; from < keys; from += perCall {

@@ -52,13 +52,9 @@ func withBook(t *testing.T, rows node.GroupConfig, test func(t *testing.T, b *bo
 				return b.rows[i].Get(ctx, key.Row)
 			}}
 		})
-		endProbation()
 		test(t, b)
 	})
 }
-
-// endProbation waits until new owners no longer ask former ones, and so may grant leases.
-func endProbation() { time.Sleep(time.Minute) }
 
 // rowsOf returns so many rows that a member owns.
 func (b *book) rowsOf(member, count int) (ids []int) {
@@ -182,7 +178,6 @@ func (c *cluster) shelf(cfg memo.Config[int, int]) (rows []*memo.Cache[int, int]
 			return len(found), err
 		}}
 	})
-	endProbation()
 	return rows, lists
 }
 
@@ -323,7 +318,6 @@ func TestInexactLeasedValueKeepsStaleWindow(t *testing.T) {
 			}
 		})
 		pages := must(memo.New(c.tags[0], "pages", memo.Config[int, string]{Local: true, Load: names[0].Get}))(t)
-		endProbation()
 		for _, isDown := range []bool{false, true} {
 			c.db.isDown.Store(isDown)
 			for id := range 5 {
@@ -337,7 +331,8 @@ func TestInexactLeasedValueKeepsStaleWindow(t *testing.T) {
 }
 
 func TestADeadLesseeDelaysAGetNoLongerThanADeadOwner(t *testing.T) {
-	for _, dead := range []int{owner, lessee} {
+	// The keys of a silent owner wait for its exclusion.
+	for dead, limit := range []time.Duration{lessee: 3 * time.Second, owner: 5 * time.Second} {
 		withBook(t, defaults, func(t *testing.T, b *book) {
 			rows := b.rowsOf(owner, 100)
 			hasTagAtThird := func(id int) bool { return b.owns(third, memo.TagsGroup, "key rows@"+textOf(id)) }
@@ -349,7 +344,7 @@ func TestADeadLesseeDelaysAGetNoLongerThanADeadOwner(t *testing.T) {
 			defer b.net.Cut(nil)
 			began := time.Now()
 			b.wantRow(third, row, 1)
-			if took := time.Since(began); took > 3*time.Second {
+			if took := time.Since(began); took > limit {
 				t.Errorf("a Get took %v without member %d", took, dead)
 			}
 		})
@@ -441,7 +436,6 @@ func TestACycleThroughLeasedKeysFails(t *testing.T) {
 				return ring[i].Get(ctx, (id+1)%10)
 			}}
 		})
-		endProbation()
 		if _, err := ring[0].Get(t.Context(), 0); !errors.Is(err, node.ErrCycle) {
 			t.Errorf("got %v, want ErrCycle", err)
 		}
@@ -461,7 +455,6 @@ func TestNestedLoadSeesNoValueOfItsCaller(t *testing.T) {
 				return rows[i].Get(context.WithValue(ctx, tenantKey{}, "red"), id)
 			}}
 		})
-		endProbation()
 		for id := range 20 {
 			if must(pages[0].Get(t.Context(), id))(t) {
 				t.Errorf("the load of row %d has seen the tenant", id)
@@ -482,7 +475,6 @@ func TestALoaderMayReuseTheMemoryOfALeasedValue(t *testing.T) {
 		pages := caches(c, "pages", func(i int) memo.Config[int, []int] {
 			return memo.Config[int, []int]{Load: func(ctx context.Context, id int) ([]int, error) { return rows[i].Get(ctx, id) }}
 		})
-		endProbation()
 		for _, cache := range append(pages, rows...) {
 			for id := range 10 {
 				if got := must(cache.Get(t.Context(), id))(t); got[0] != id {

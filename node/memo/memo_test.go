@@ -229,10 +229,10 @@ func testTheLimitOfTags(t *testing.T, c *cluster) {
 	}}))(t)
 	outer := must(memo.New(tags, "outer", memo.Config[span, span]{LoadMany: tagged.GetMany}))(t)
 	const half = memo.MaxTags / 2
-	got, err := outer.GetMany(t.Context(), []span{{0, half}, {half, 2 * half}, {0, 2 * half}})
-	if len(got) == 3 || !errors.Is(err, memo.ErrTooManyTags) {
-		t.Errorf("got %v, %v, want that there are too many tags", got, err)
+	if _, err := outer.Get(t.Context(), span{0, 2 * half}); !errors.Is(err, memo.ErrTooManyTags) {
+		t.Errorf("got %v, want that there are too many tags", err)
 	}
+	got, _ := outer.GetMany(t.Context(), []span{{0, half}, {half, 2 * half}})
 	if len(got) != 2 {
 		t.Errorf("got %v, want the two values that have few enough", got)
 	}

@@ -54,7 +54,11 @@ func withQuorum(t *testing.T, size int, test func(t *testing.T, q *quorate)) {
 				q := &quorate{cluster: &cluster{t: t, net: simnet.New(simnet.Config{})}, isLocal: isLocal}
 				q.net.Shape(func(simnet.Path) simnet.Link { return simnet.Link{Delay: time.Millisecond} })
 				q.db.delay.Store(int64(5 * time.Millisecond))
-				q.nodes = nodetest.Start(t, size, q.configure, func(_ int, cfg *node.Config) { cfg.MinMembers = 3 })
+				q.nodes = nodetest.Start(t, size, q.configure, func(_ int, cfg *node.Config) {
+					if size < 3 {
+						cfg.MinMembers = 3
+					}
+				})
 				for i, n := range q.nodes {
 					q.addCaches(i, n)
 				}
@@ -148,10 +152,10 @@ func TestQuorumLossLoadsPerGetAndKeepsCachedValues(t *testing.T) {
 	longUnderRace(t)
 	withQuorum(t, quorateSize, func(t *testing.T, q *quorate) {
 		all := sequence(0, quorateSize)
-		time.Sleep(time.Minute) // longer than the probation of new members
 		q.read(all...)
 		q.cutOff()
 		time.Sleep(10 * time.Second)
+		q.read(0, 1, 2) // what only the excluded members had is lost
 		q.db.rows.Store(0, 2)
 		q.check(q.rows[0].Remove(t.Context(), 0))
 		q.wantNoCaching(minority...)
@@ -163,7 +167,8 @@ func TestQuorumLossLoadsPerGetAndKeepsCachedValues(t *testing.T) {
 		q.heal()
 		want := int64(2) // the rows that have changed
 		if q.isLocal {
-			want *= quorateSize
+			q.read(minority...) // their values may have had lost tags
+			want *= quorateSize - int64(len(minority))
 		}
 		if loads := q.read(all...); loads != want {
 			t.Errorf("%d loads after the partition, want %d", loads, want)

@@ -1,6 +1,7 @@
 package memo_test
 
 import (
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -20,6 +21,7 @@ type sides struct {
 	*cluster
 	tagsConfig node.GroupConfig
 	dirs       map[int]string // for snapshots, by member
+	seeds      []string       // if set, members do not found clusters of their own
 	members    map[int]*node.Node
 	rows       map[int]*memo.Cache[int, int]
 }
@@ -45,7 +47,7 @@ var tagConfigs = []node.GroupConfig{{Replicas: 1}, {Replicas: 2}, {Replicas: 2, 
 // start starts members that run alone.
 func (s *sides) start(members ...int) {
 	for _, i := range members {
-		cfg := node.Config{Name: fmt.Sprint("member-", i), SnapshotDir: s.dirs[i]}
+		cfg := node.Config{Name: fmt.Sprint("member-", i), SnapshotDir: s.dirs[i], Seeds: s.seeds}
 		s.configure(i, &cfg)
 		n := must(node.New(cfg))(s.t)
 		s.t.Cleanup(func() { n.Close() })
@@ -60,7 +62,11 @@ func (s *sides) start(members ...int) {
 
 // join joins members to the first one.
 func (s *sides) join(members ...int) {
-	for _, i := range members[1:] {
+	joiners := members[1:]
+	if s.seeds != nil {
+		joiners = members
+	}
+	for _, i := range joiners {
 		s.check(s.members[i].Join(s.t.Context(), s.members[members[0]].Self().GossipAddr))
 	}
 	s.settle(members...)
@@ -145,9 +151,8 @@ func TestStandaloneReadsCostClusterNoStamp(t *testing.T) {
 				s.start(3)
 				s.read(3, sequence(0, 10)...)
 				s.update(0, 0, 1)
-				s.update(3, 20, 21)
 				s.join(append(cluster, 3)...)
-				s.wantLoads(4, 3, 0)
+				s.wantLoads(2, 3, 0)
 			})
 		}
 	}
@@ -199,56 +204,14 @@ func TestManyJoinersCostAWarmMemberNothing(t *testing.T) {
 	})
 }
 
-func TestAHealedPartitionCostsTheLargerOrOlderSideNoStamp(t *testing.T) {
-	partitions := []struct{ keeps, yields []int }{
-		{[]int{1, 2}, []int{0}},
-		{[]int{0, 1}, []int{2, 3}},
-	}
-	for _, tags := range testenv.First(1, tagConfigs[:2]) {
-		for _, p := range partitions {
-			withSides(t, fmt.Sprint(p.keeps, p.yields), tags, func(s *sides) {
-				all := sequence(0, len(p.keeps)+len(p.yields))
-				s.start(all...)
-				s.join(all...)
-				s.readAll(0)
-				s.cutOff(p.yields...)
-				s.settle(p.keeps...)
-				s.settle(p.yields...)
-				s.readAll(p.keeps[0])
-				before := s.stamps(p.keeps[0])
-				time.Sleep(time.Millisecond)
-				s.readAll(p.yields[0])
-				s.net.Cut(nil)
-				s.settle(all...)
-				s.wantStamps(p.yields[0], before)
-				s.wantLoads(0, p.keeps...)
-			})
-		}
-	}
-}
-
-func TestInvalidationsOfBothSidesHoldAfterAPartition(t *testing.T) {
-	// These tags are so small that journals and tombstones forget most removals.
-	forgetful := node.GroupConfig{Replicas: 2, MaxBytes: 256 << 10}
-	for _, tags := range testenv.First(2, []node.GroupConfig{tagConfigs[0], forgetful, tagConfigs[2]}) {
-		withSides(t, fmt.Sprint(tags.MaxBytes, " bytes"), tags, func(s *sides) {
+func TestInvalidationsOfAMemberThatWasAloneHoldAfterItJoins(t *testing.T) {
+	for _, tags := range testenv.First(1, tagConfigs) {
+		withSides(t, "merge", tags, func(s *sides) {
 			s.start(0, 1, 2)
+			s.join(0, 1)
+			s.readAll(0)
+			s.update(2, sequence(0, 10)...)
 			s.join(0, 1, 2)
-			s.readAll(0)
-			s.readAll(2)
-			s.cutOff(2)
-			s.settle(0, 1)
-			s.settle(2)
-			s.readAll(0)
-			s.readAll(2)
-			s.update(0, sequence(0, 10)...)
-			s.update(2, sequence(10, 10)...)
-			if tags.MaxBytes > 0 {
-				s.forgetRemovals(2)
-			}
-			s.read(2, sequence(10, 10)...)
-			s.net.Cut(nil)
-			s.settle(0, 1, 2)
 			for i := range 3 {
 				s.readAll(i)
 			}
@@ -256,15 +219,69 @@ func TestInvalidationsOfBothSidesHoldAfterAPartition(t *testing.T) {
 	}
 }
 
-// forgetRemovals leaves a member no stamp and no tombstone that shows its earlier removals.
-func (s *sides) forgetRemovals(member int) {
-	tags, _ := s.members[member].Group(memo.TagsGroup)
-	s.check(s.rows[member].Remove(s.t.Context(), sequence(10_000, 3000)...))
-	s.check(tags.Resize(2 << 10))
-	s.check(tags.Resize(s.tagsConfig.MaxBytes))
-	const afterInvalidation = 1
-	if s.stamps(member)[10][0]&afterInvalidation != 0 {
-		s.t.Error("the removal is not forgotten")
+// partitionTime is longer than it takes to exclude a member.
+const partitionTime = 15 * time.Second
+
+func TestAHealedPartitionCostsTheMajorityNoStamp(t *testing.T) {
+	for _, tags := range testenv.First(1, tagConfigs[:2]) {
+		withSides(t, "one of three", tags, func(s *sides) {
+			s.start(0, 1, 2)
+			s.join(0, 1, 2)
+			s.readAll(0)
+			s.cutOff(0)
+			time.Sleep(partitionTime)
+			s.readAll(1)
+			before := s.stamps(1)
+			s.readAll(0)
+			s.net.Cut(nil)
+			s.settle(0, 1, 2)
+			s.wantStamps(0, before)
+			s.wantLoads(0, 1, 2)
+		})
+	}
+}
+
+func TestAHealedPartitionIntoHalvesCostsNoStamp(t *testing.T) {
+	withSides(t, "two of four", tagConfigs[0], func(s *sides) {
+		s.start(0, 1, 2, 3)
+		s.join(0, 1, 2, 3)
+		s.readAll(0)
+		before := s.stamps(0)
+		s.cutOff(2, 3)
+		time.Sleep(partitionTime)
+		s.readAll(0)
+		s.readAll(2)
+		s.net.Cut(nil)
+		s.settle(0, 1, 2, 3)
+		s.wantStamps(2, before)
+		s.wantLoads(0, 0, 2)
+	})
+}
+
+func TestInvalidationsOfBothSidesHoldAfterAPartition(t *testing.T) {
+	for _, tags := range testenv.First(1, tagConfigs) {
+		withSides(t, "one of three", tags, func(s *sides) {
+			s.start(0, 1, 2)
+			s.join(0, 1, 2)
+			s.readAll(0)
+			s.readAll(2)
+			s.cutOff(2)
+			time.Sleep(partitionTime)
+			s.readAll(0)
+			s.update(0, sequence(0, 10)...)
+			for _, id := range sequence(10, 10) {
+				s.db.rows.Store(id, 2)
+			}
+			if err := s.rows[2].Remove(s.t.Context(), sequence(10, 10)...); !errors.Is(err, node.ErrNoQuorum) {
+				s.t.Errorf("Remove on the minority: got %v, want ErrNoQuorum", err)
+			}
+			s.readAll(2)
+			s.net.Cut(nil)
+			s.settle(0, 1, 2)
+			for i := range 3 {
+				s.readAll(i)
+			}
+		})
 	}
 }
 
@@ -296,6 +313,7 @@ func TestARestartedClusterKeepsTheStampsOfItsSnapshots(t *testing.T) {
 		s.readAll(0)
 		stop()
 		time.Sleep(time.Second)
+		s.seeds = []string{s.members[0].Self().GossipAddr}
 		s.start(0, 1, 2)
 	}
 	withSides(t, "the member with all entries joins last", node.GroupConfig{Replicas: 1}, func(s *sides) {

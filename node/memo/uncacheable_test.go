@@ -121,7 +121,8 @@ func TestConcurrentGetsShareUncacheableLoads(t *testing.T) {
 func TestCallerLoadsValueOverStrictOwnersLimits(t *testing.T) {
 	inCluster(t, defaults, func(t *testing.T, c *cluster) {
 		for _, key := range []string{"many tags", "large value"} {
-			isOwner := func(i int) bool { return c.nodes[i].Owners(key, key, 1)[0] == c.nodes[i].Self() }
+			owner := c.nodes[0].Owners(key, key, 1)[0].Name // once all members have the cache
+			isOwner := func(i int) bool { return c.nodes[i].Self().Name == owner }
 			for i, reports := range c.reports(key, isOwner) {
 				if _, err := reports.Get(t.Context(), key); (err != nil) != isOwner(i) {
 					t.Errorf("%s, on member %d: %v", key, i, err)
