@@ -33,8 +33,8 @@ const keepUnwanted = 10 * time.Minute
 // Read is never called for a delivered object: if one of its chunks is lost, Stat is called again.
 // Deliveries of more than one chunk take turns, so that they do not evict each other.
 //
-// A member without a quorum can store no chunks: see [node.Config.MinMembers]. It keeps the object
-// in its readers' memory, and fails with [node.ErrNoQuorum] if that is larger than [MaxWholeBytes].
+// A member without a quorum can store no chunks. It keeps the object in its readers' memory, and
+// fails with [node.ErrNoQuorum] if that is larger than [MaxWholeBytes].
 func Deliver(ctx context.Context, content io.Reader, expected int64) (size int64, err error) {
 	s := statOf(ctx)
 	if s.group == nil {

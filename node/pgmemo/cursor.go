@@ -14,13 +14,12 @@ import (
 
 // A cursor says that the changes of all transactions in a snapshot have been invalidated. That
 // stays true, so it does no harm if an old cursor replaces a newer one. Members share it as JSON.
+//
+// It also holds in another cluster. An invalidation is a write, so a cluster that this one meets
+// drops all its stamps.
 type cursor struct {
 	Epoch    string        `json:"epoch"` // see p2pcache.epoch; empty if there is no cursor
 	Snapshot xact.Snapshot `json:"snapshot"`
-
-	// IsLocal says that the cursor began with a reset on a member that was alone. That member may
-	// be about to join a cluster, where the reset arrives only some time after the cursor.
-	IsLocal bool `json:"local,omitempty"`
 }
 
 const (
@@ -35,10 +34,6 @@ const (
 	// minSharePause saves the requests for most writes of the cursor. A new leader repeats the
 	// invalidations of that time.
 	minSharePause = 100 * time.Millisecond
-
-	// localFor is how long a member that has begun alone is expected to join a cluster. After that
-	// it is a cluster of one, which must not be reset because it grows.
-	localFor = time.Minute
 )
 
 // cursors has this member's cursor, and the one that all members share. The shared one tells a new
@@ -51,7 +46,6 @@ type cursors struct {
 	shared     cursor // as it was last read
 	sharedAt   time.Time
 	isUnshared bool // own has got ahead of the shared one by invalidations, or by shareEvery
-	localUntil time.Time
 }
 
 func newCursors(n *node.Node, group string) (*cursors, error) {
@@ -61,7 +55,7 @@ func newCursors(n *node.Node, group string) (*cursors, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &cursors{node: n, group: g, localUntil: time.Now().Add(localFor)}, nil
+	return &cursors{node: n, group: g}, nil
 }
 
 func (c *cursors) close() error { return c.group.Close() }
@@ -75,18 +69,6 @@ func (c *cursors) owner() string {
 }
 
 func (c *cursors) isOwner() bool { return c.owner() == c.node.Self().Name }
-
-// locality reports whether the cursor after since is local, and whether the reset of a local one
-// must be repeated because there are other members now. Call it before the invalidations.
-func (c *cursors) locality(since cursor) (isLocal, mustReset bool) {
-	if since.Epoch != "" && !since.IsLocal {
-		return false, false
-	}
-	if len(c.node.Members()) > 1 {
-		return false, since.IsLocal
-	}
-	return time.Now().Before(c.localUntil), false
-}
 
 // read returns the cursor to poll from.
 func (c *cursors) read(ctx context.Context) (cursor, error) {
@@ -113,12 +95,7 @@ func (c *cursors) read(ctx context.Context) (cursor, error) {
 // shared one: either this member's is outdated, or another member has cached what it has read
 // elsewhere.
 func better(own, shared cursor) cursor {
-	switch {
-	case own.Epoch != shared.Epoch:
-		return shared
-	case shared.IsLocal && !own.IsLocal: // a newcomer's, which would cause a reset
-		return own
-	case own.Snapshot.IsAfter(shared.Snapshot):
+	if own.Epoch == shared.Epoch && own.Snapshot.IsAfter(shared.Snapshot) {
 		return own
 	}
 	return shared
@@ -143,7 +120,7 @@ func (c *cursors) advance(ctx context.Context, next cursor, hasInvalidated bool)
 	c.own = next
 	isLagging := next.Snapshot.IsAfter(c.shared.Snapshot) && time.Since(c.sharedAt) >= shareEvery
 	c.isUnshared = c.isUnshared || hasInvalidated || isLagging
-	if c.shared.Epoch != next.Epoch || c.shared.IsLocal != next.IsLocal {
+	if c.shared.Epoch != next.Epoch {
 		c.share(ctx)
 	}
 }

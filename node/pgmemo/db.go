@@ -74,7 +74,7 @@ func (cfg Config) qualified(word string) string {
 // fails a committed write, and outlasts its context: while polls fail, it takes up to
 // [Config.MaxLag], after which a member that has not caught up fails Gets with [ErrBehind]. A write
 // that returns an error may have committed, so it waits too, but for at most a second. A member
-// that lacks its quorum does not wait: see [DB.Sync].
+// that lacks its quorum waits only for the hits of package sqlcache: see [DB.Sync].
 type DB struct {
 	trackerHolder //nolint:unused // read through tracking.Of
 
@@ -118,10 +118,10 @@ func newDB(n *node.Node, pool *pgxpool.Pool, cfg Config) *DB {
 
 // Follow follows the database of a pool until [DB.Close], and returns once it has caught up. Each
 // member calls it before its first Get. Call it after [node.Start]: a member that is alone
-// cannot know the position of the others, so it may invalidate all values when it meets them.
+// cannot know the position of the others, so it invalidates all values when it meets them.
 //
-// If the member lacks the quorum that [node.Config.MinMembers] requires, Follow returns at once,
-// and catches up when there is one. Until then, each Get queries the database.
+// If the member lacks its quorum, Follow returns, and catches up when there is one. Until then,
+// each Get queries the database.
 //
 // It fails if the server is a standby or is older than version 15, or if the database lacks
 // [Schema]. It upgrades an earlier revision of that, and fails if its role may not. It opens one
@@ -175,9 +175,9 @@ func Follow(ctx context.Context, n *node.Node, tags *memo.Tags, pool *pgxpool.Po
 // use the database.
 //
 // It retries until ctx ends, and then also returns the last error. After Close, it fails with
-// [node.ErrClosed]. If the member lacks its configured quorum, it fails at once with
-// [node.ErrNoQuorum]. That member serves no cached value, and those with a quorum invalidate the
-// commit by their own polls.
+// [node.ErrClosed]. If the member lacks its quorum, it covers only the hits of sqlcache, and fails
+// with [node.ErrNoQuorum]. That member serves no other cached value, and those with a quorum
+// invalidate the commit by their own polls.
 func (db *DB) Sync(ctx context.Context) error {
 	if err := db.follower.sync(ctx); err != nil {
 		return fmt.Errorf("pgmemo: failed to sync with the database: %w", err)

@@ -220,7 +220,7 @@ func (f *follower) run() {
 			s.isSuspended = true
 			continue
 		}
-		if hook.Of(f.node).LackedQuorum(time.Now()) {
+		if n := hook.Of(f.node); !n.AwaitCluster(f.life) && n.LackedQuorum(time.Now()) {
 			f.skipPoll()
 			continue
 		}

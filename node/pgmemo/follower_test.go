@@ -186,19 +186,10 @@ func TestAMemberThatFollowsBeforeItJoinsHidesNoChange(t *testing.T) {
 	check(t, late.node.Join(within(t), c.members[0].node.Self().GossipAddr))
 	c.members = append(c.members, late)
 
-	// The first reset reaches the others only with the newcomer's journal, which may be too late.
-	// So Sync must repeat it, once.
+	// The newcomer's cursor is past the change, but the merge has dropped all stamps.
 	check(t, late.db.Sync(within(t)))
 	for _, q := range queries {
 		q.is(t, "6")
-	}
-	if s := late.db.Stats(); !strings.Contains(s.LastReset, "before it joined") {
-		t.Errorf("the last reset was because %q", s.LastReset)
-	}
-	resets := late.db.Stats().Resets
-	check(t, late.db.Sync(within(t)))
-	if again := late.db.Stats().Resets; again != resets {
-		t.Errorf("another Sync has raised the resets from %d to %d", resets, again)
 	}
 }
 

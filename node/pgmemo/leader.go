@@ -70,9 +70,9 @@ func newLeader(n *node.Node, name string, c *cursors, poll func(context.Context,
 func (l *leader) close() error { return l.group.Close() }
 
 // ask has another member poll, and reports whether that has covered at least as much as want. The
-// poll begins after the call. A member with a local cursor must repeat its reset by itself.
+// poll begins after the call.
 func (l *leader) ask(ctx context.Context, isSync bool, want progress) (_ cursor, ok bool) {
-	if want.Cursor.IsLocal || time.Since(l.failedAt) < leaderPause || l.cursors.isOwner() {
+	if time.Since(l.failedAt) < leaderPause || l.cursors.isOwner() {
 		return cursor{}, false
 	}
 	prefix := quickPrefix
@@ -109,5 +109,5 @@ func (l *leader) newKey(prefix string) (_ string, ok bool) {
 
 func (p progress) covers(other progress) bool {
 	isSameServer := p.Server == other.Server && p.Cursor.Epoch == other.Cursor.Epoch
-	return isSameServer && !p.Cursor.IsLocal && !other.Cursor.Snapshot.IsAfter(p.Cursor.Snapshot)
+	return isSameServer && !other.Cursor.Snapshot.IsAfter(p.Cursor.Snapshot)
 }

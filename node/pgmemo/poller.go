@@ -180,16 +180,12 @@ func (p *poller) poll(ctx context.Context, kind pollKind) (outcome, error) {
 	if n.DDL != "" || n.Reset != "" {
 		p.triggers.suspect()
 	}
-	isLocal, isAloneNoMore := p.cursors.locality(since)
-	n.IsLocal = isLocal
 	lastForeignLoad := p.server.leaveFor(n.server)
 	epochBegan := began.Add(-time.Duration(n.EpochAge * float64(time.Second)))
 	reset := n.Reset
 	switch {
 	case since.Epoch != n.Epoch:
 		reset = p.cursors.explainEpoch(since, n.cursor)
-	case isAloneNoMore:
-		reset = "a member started polling before it joined the cluster"
 	case lastForeignLoad.After(epochBegan): // the reset by another member may have come before it
 		reset = "this member cached values from the previous PostgreSQL server"
 	}
@@ -231,6 +227,17 @@ func (p *poller) syncInstances(ctx context.Context, listing leases.Listing) erro
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+}
+
+// syncOnlyInstances is the part of a syncPoll that needs no quorum. An empty cursor reads no changes.
+func (p *poller) syncOnlyInstances(ctx context.Context) error {
+	n, err := p.query(ctx, cursor{}, syncPoll)
+	if err != nil {
+		p.conn.suspect()
+		p.failures.Add(1)
+		return err
+	}
+	return p.syncInstances(ctx, n.Listing)
 }
 
 // invalidate continues for closeGrace after ctx has ended. An interrupted invalidation would be

@@ -13,10 +13,10 @@ import (
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
 )
 
-// A member without a quorum serves no cached value, and can invalidate none. So it does not poll:
-// each invalidation would be retried for a minute and then be logged as abandoned. Its cursor stays
-// where it is. With a quorum again, it continues from there, or from the shared cursor if other
-// members have followed meanwhile.
+// A member without a quorum serves no value of package memo, and can invalidate none. So it does not
+// poll: its invalidations would pile up, and become a purge. Its cursor stays where it is. With a
+// quorum again, it continues from there, or from the shared cursor if other members have followed
+// meanwhile. Package sqlcache serves hits without a quorum, so a Sync still covers those.
 
 // errNoQuorum is about this member. If only the owner of a tag lacks a quorum, polls are retried.
 var errNoQuorum error = &node.UnreachableError{Err: node.ErrNoQuorum}
@@ -24,8 +24,15 @@ var errNoQuorum error = &node.UnreachableError{Err: node.ErrNoQuorum}
 // skipPoll replaces a poll on a member without a quorum. The node logs that state.
 func (f *follower) skipPoll() {
 	if r := f.takeRound(); r != nil {
-		r.err = errNoQuorum
+		var err error
+		if r.kind == syncPoll {
+			err = f.poller.syncOnlyInstances(f.life)
+		}
+		r.err = cmp.Or(err, errNoQuorum)
 		close(r.done)
+		if err != nil {
+			f.pause(retryPause, nil)
+		}
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
