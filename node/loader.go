@@ -189,7 +189,8 @@ func (g *Group) newOrigin(cfg origin.Config) *origin.Origin {
 	cfg.Member = n.name
 	known := append(slices.Clone(g.cfg.Errors), ErrNotFound, ErrOverloaded, ErrTooLarge, ErrUnchanged, context.DeadlineExceeded)
 	g.delegate = delegate.Dispatcher{
-		Name: g.name, Member: n.name, Context: g.ctx, Tasks: &g.tasks, Log: &n.log,
+		Authority: &n.authority,
+		Name:      g.name, Member: n.name, Context: g.ctx, Tasks: &g.tasks, Log: &n.log,
 		Origin: origin.New(cfg), KeyState: &g.keyState, Members: g.members, Space: g.space,
 		MaxKeyBytes: g.cfg.MaxKeyBytes, MaxLoadKeys: g.loads.MaxKeys(), Trace: n.cfg.TraceParent,
 		Encode: func(err error) (text, causes string) {
