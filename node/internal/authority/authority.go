@@ -21,6 +21,7 @@ package authority
 
 import (
 	"context"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -61,6 +62,10 @@ type Config struct {
 
 	// Reset must drop all entries, because the member has lost the identity formerID. No write runs.
 	Reset func(formerID uint64)
+
+	// Suspended must end all other leases that rely on the monotonic clock, which may have stood
+	// still. The member does not serve before it returns. It must not block.
+	Suspended func()
 }
 
 // Node is the authority of one member. Its methods may be called concurrently. The zero value serves
@@ -71,7 +76,7 @@ type Node struct {
 
 	standing    atomic.Pointer[standing]
 	isStopped   atomic.Bool
-	hasWritten  atomic.Bool // the state machine knows that this identity has acknowledged a write
+	hasWritten  atomic.Bool // see view.Progress.Wrote
 	writes      atomic.Pointer[cohort]
 	quorumFound task.Moment // when a lack of the quorum last ended
 	lastReply   task.Moment // when another process last answered a message
@@ -121,6 +126,9 @@ func (n *Node) Start(process uint64, self view.Profile) {
 	n.mu.Lock()
 	n.profile = self
 	n.profile.Term = n.cfg.Term
+	// JSON replaces invalid UTF-8, and a profile that no view can have would be proposed for ever.
+	n.profile.Name = strings.ToValidUTF8(self.Name, "\uFFFD")
+	n.profile.Zone = strings.ToValidUTF8(self.Zone, "\uFFFD")
 	now := time.Now()
 	n.skew = now.UnixNano() - int64(n.clock(now))
 	n.machine = view.New(n.clock(now), view.Config{
@@ -189,6 +197,7 @@ func (n *Node) inputFor(do func(now view.Time)) []view.Message {
 	skew := read.UnixNano() - int64(now)
 	if skew-n.skew > int64(maxSkewChange) {
 		n.machine.Suspended(now)
+		n.cfg.Suspended()
 		n.cfg.Recheck.Announce()
 	}
 	n.skew = skew
@@ -221,8 +230,8 @@ func (n *Node) publishLocked(now view.Time) {
 	if isNewIdentity {
 		n.standing.Store(&standing{publishedAt: now, expectedUntil: n.standing.Load().expectedUntil, stuckFrom: view.Forever, skew: n.skew})
 		n.cfg.Recheck.Announce()
-		n.hasWritten.Store(false)
 	}
+	n.hasWritten.Store(m.Wrote)
 	if !isNewIdentity && next.Cleared == 0 && old.Cleared > 0 { // it served only for lack of seeds
 		n.hadLease = false
 	}

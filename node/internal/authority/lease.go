@@ -111,7 +111,11 @@ func (n *Node) ServesFor() time.Duration {
 		return view.Forever
 	}
 	read := time.Now()
-	return s.until - max(n.clock(read), view.Time(read.UnixNano()-s.skew))
+	now, wall := n.clock(read), view.Time(read.UnixNano()-s.skew)
+	if wall-now > maxSkewChange { // Config.Suspended has yet to be called
+		return 0
+	}
+	return s.until - max(now, wall)
 }
 
 // Since is like time.Since, but adds a suspension of the machine that the state machine has yet to

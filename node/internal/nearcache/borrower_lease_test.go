@@ -177,3 +177,19 @@ func TestHeartbeatHasRoomForOnlySomeHits(t *testing.T) {
 		}
 	})
 }
+
+func TestExpiredLeasesAreRenewedOnlyByLaterRequests(t *testing.T) {
+	inPair(t, func(c *cluster, owner, b *member) {
+		c.cut()
+		b.borrow(owner, "k")
+		earlier := b.ask(owner, "earlier").answer()
+		b.ExpireLeases()
+		if earlier.finish(); b.serves("k") {
+			t.Error("the copy is served without a lease")
+		}
+		time.Sleep(moment)
+		if b.borrow(owner, "later"); !b.serves("k") {
+			t.Error("the lease is not renewed")
+		}
+	})
+}

@@ -136,6 +136,14 @@ func (all *members) add(n *Node, m Member) {
 	all.bySlot[slot] = b
 }
 
+// ExpireLeases ends this member's leases, because its clock may have stood still while the owners
+// waited them out. Replies to earlier requests renew none.
+func (n *Node) ExpireLeases() {
+	for _, l := range n.members.Load().lenders {
+		l.expire()
+	}
+}
+
 // Leave drops all copies, rejects new ones, and returns the leases to their owners, so that no
 // write waits for this member once it has left.
 func (n *Node) Leave(ctx context.Context) {
