@@ -113,7 +113,8 @@ func (l *seedLists) watch(seeds []seed) (added []*watchedSeed) {
 	return added
 }
 
-// report adds the seeds of one Join to Seeds, all at once. A part of them might pass for a majority.
+// report adds the seeds of one Join to Seeds, all at once. A part of them might pass for a
+// majority.
 func (l *seedLists) report(added []*watchedSeed, invalid []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

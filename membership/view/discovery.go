@@ -10,12 +10,13 @@ import (
 //
 //  1. It greets the leader, which shows that it can connect.
 //  2. The leader invites it if its own cluster ranks higher, which shows the other direction.
-//  3. It gives up its cluster, and sends a Join. Its identity is now bound to that leader's cluster.
+//  3. It gives up its cluster, and sends a Join. Its identity is now bound to that leader's
+//     cluster.
 //  4. The leader admits it to the next view.
 //
 // The winner of a merge cannot know which keys the loser has written, so it drops all that it can
-// reload. Its entries without an origin stay, which is an exception in docs/trust.md. It cannot tell
-// these histories apart:
+// reload. Its entries without an origin stay, which is an exception in docs/trust.md. It cannot
+// tell these histories apart:
 //
 //  1. The loser has written key K, and has evicted it or its tombstone since.
 //  2. The loser has written another key.
@@ -320,7 +321,8 @@ func (n *Node) onStanding(from Peer, h *Hello) {
 		}
 		return
 	}
-	// A late Hello from a member that has died since is of another cluster if it was half of the view.
+	// A late Hello from a member that has died since is of another cluster if it was half of the
+	// view.
 	isBehind := n.history.index(h.Knows) >= 0
 	if n.isEstablished() && theirs.Working && !isBehind && theirs.outranks(n.standing()) {
 		n.renew()

@@ -7,8 +7,8 @@ type evidence struct {
 	// exited has the identities whose process has ended. It is pruned to those that matter.
 	exited map[ID]bool
 
-	// runs has the latest Run of each process that matters. Its earlier identities are dead, but the
-	// process may be in another cluster.
+	// runs has the latest Run of each process that matters. Its earlier identities are dead, but
+	// the process may be in another cluster.
 	runs map[uint64]uint32
 
 	// failed has the processes that gossip has declared dead, which is no evidence.

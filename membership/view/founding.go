@@ -7,8 +7,8 @@ import "slices"
 //
 //  1. Each member tells the leader its Stance. The leader goes on if one claims and none vetoes, or
 //     if all assent: they list only each other, so that nobody else is expected to found a cluster.
-//  2. Each member commits: from then on it treats the view as that of a cluster that may be serving,
-//     and vetoes the founding of another one without its processes.
+//  2. Each member commits: from then on it treats the view as that of a cluster that may be
+//     serving, and vetoes the founding of another one without its processes.
 //
 // A process is in one cluster at a time. So two clusters cannot both have most of the seeds, or
 // all survivors of an earlier view.
@@ -39,8 +39,8 @@ type founding struct {
 	// and while the current cluster is founded.
 	former History
 
-	// wroteIn is a cluster that has acknowledged writes, and that this process has given up since it
-	// last served.
+	// wroteIn is a cluster that has acknowledged writes, and that this process has given up since
+	// it last served.
 	wroteIn uint64
 
 	renewed   Time // when the process took this identity
@@ -48,8 +48,8 @@ type founding struct {
 	isUsed    bool // this identity has served, so it may have entries
 	isHeld    bool // see Hold
 
-	// isTentative is set if the process has founded its cluster for lack of seeds, and has been alone
-	// ever since. The cluster becomes provisional again if the process learns of others.
+	// isTentative is set if the process has founded its cluster for lack of seeds, and has been
+	// alone ever since. The cluster becomes provisional again if the process learns of others.
 	isTentative bool
 }
 

@@ -77,8 +77,8 @@ func (n *Node) Lease() Time {
 // process has one.
 func (n *Node) LackingSince() Time { return max(n.confirmedUntil(), n.ended, n.awake) }
 
-// confirmedUntil is like Lease, but also counts the rounds of a member that has drained. That one no
-// longer serves, but lacks nothing while its cluster works.
+// confirmedUntil is like Lease, but also counts the rounds of a member that has drained. That one
+// no longer serves, but lacks nothing while its cluster works.
 func (n *Node) confirmedUntil() Time {
 	if n.drained && n.until != Forever {
 		return n.until
@@ -217,7 +217,8 @@ func (n *Node) grant(f *follower) {
 		return
 	}
 	f.isOwed = f.beat > n.confirmed
-	// The member read f.stamp before f.heard. So by its clock, n.confirmed was no earlier than this.
+	// The member read f.stamp before f.heard. So by its clock, n.confirmed was no earlier than
+	// this.
 	began := f.stamp - max(f.heard-n.confirmed, 0)
 	n.sendInView(f.peer, Message{Grant: &Grant{Stamp: f.stamp, Began: began}})
 }

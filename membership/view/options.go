@@ -2,8 +2,8 @@ package view
 
 import "time"
 
-// SetFoundAfter changes [Config.FoundAfter]. That setting is an exception in docs/trust.md, because a
-// minority cannot tell these histories apart:
+// SetFoundAfter changes [Config.FoundAfter]. That setting is an exception in docs/trust.md, because
+// a minority cannot tell these histories apart:
 //
 //  1. The other members have lost their hosts.
 //  2. They are cut off, and still serve.

@@ -70,7 +70,8 @@ func (p *HTTPPool) awaitCluster(ctx context.Context) bool {
 	return hooks.AwaitCluster(ctx)
 }
 
-// isHalfGroupcache reports whether so many peers run golang/groupcache that the rest are no majority.
+// isHalfGroupcache reports whether so many peers run golang/groupcache that the rest are no
+// majority.
 func (p *HTTPPool) isHalfGroupcache(ctx context.Context) bool {
 	ring := p.peers.Load()
 	for _, peer := range ring.others {

@@ -27,8 +27,8 @@ import (
 const (
 	mailbox = "groupcache"
 
-	// A peer gets so much time to confirm an invalidation. A write that has failed anyway only makes
-	// an attempt.
+	// A peer gets so much time to confirm an invalidation. A write that has failed anyway only
+	// makes an attempt.
 	confirmTimeout = 3 * time.Second
 	attemptTimeout = 250 * time.Millisecond
 	retryInterval  = 50 * time.Millisecond

@@ -73,8 +73,8 @@ func TestTwoMembersMustNotActOnAKey(t *testing.T) {
 	})
 }
 
-// writeTwice starts three members, and sets a key without an origin twice. It returns the members in
-// the order in which they own the key.
+// writeTwice starts three members, and sets a key without an origin twice. It returns the members
+// in the order in which they own the key.
 func (s *simulation) writeTwice(replicas int) (k *key, holders []*member) {
 	s.useDefaults()
 	s.cancels = false

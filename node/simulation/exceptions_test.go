@@ -8,8 +8,9 @@ import (
 	"github.com/p2pcache/p2pcache/membership/view"
 )
 
-// This part of the model has the exceptions of docs/trust.md. No history has false evidence, a clock
-// that drifts, MinMembers 1, UncleanRecovery or RestoreWithout, so nothing here excuses those.
+// This part of the model has the exceptions of docs/trust.md. No history has false evidence, a
+// clock that drifts, MinMembers 1, UncleanRecovery or RestoreWithout, so nothing here excuses
+// those.
 
 // whyMissed returns why a Get may miss the write of a state. found is the number of the state that
 // it has found, or 0. c.key.mu is held.
@@ -193,8 +194,8 @@ func (s *simulation) whyGone(k subject, set time.Duration, c call) excuse {
 	)
 }
 
-// whyLostAll returns why all holders may have lost a value since a time. Losses count together until
-// the cluster has settled.
+// whyLostAll returns why all holders may have lost a value since a time. Losses count together
+// until the cluster has settled.
 func (s *simulation) whyLostAll(k subject, set time.Duration) excuse {
 	s.observe()
 	s.mu.Lock()

@@ -8,8 +8,8 @@ import (
 )
 
 // whichProcess is the Envelope.Process of a stream that only asks which process has an address. No
-// process has an even ID. The answer is that ID in eight bytes, and only members of the same cluster
-// get it.
+// process has an even ID. The answer is that ID in eight bytes, and only members of the same
+// cluster get it.
 const whichProcess = 2
 
 // AskProcess returns the ID of the process that answers at an address, which need not be the one

@@ -1,5 +1,5 @@
-// Package authority answers one question for a member: may it serve or order this key now? It drives
-// the state machine of package view, and publishes the results.
+// Package authority answers one question for a member: may it serve or order this key now? It
+// drives the state machine of package view, and publishes the results.
 //
 //   - A member serves from memory only while it has a lease.
 //   - An owner acts on a key, which means to cache its loads, lend it and order its writes, only if
@@ -56,11 +56,13 @@ type Config struct {
 	// Send delivers encoded messages to Node.Receive of another process, and returns its result.
 	Send func(ctx context.Context, to view.Peer, messages []byte) (answers []byte, err error)
 
-	// Drop must drop the entries that a change of the view makes stale. It is called both before and
-	// after the view is published, because entries may arrive between the two. It must not block.
+	// Drop must drop the entries that a change of the view makes stale. It is called both before
+	// and after the view is published, because entries may arrive between the two. It must not
+	// block.
 	Drop func(from, to *view.View)
 
-	// Reset must drop all entries, because the member has lost the identity formerID. No write runs.
+	// Reset must drop all entries, because the member has lost the identity formerID. No write
+	// runs.
 	Reset func(formerID uint64)
 
 	// Suspended must end all other leases that rely on the monotonic clock, which may have stood
@@ -68,8 +70,8 @@ type Config struct {
 	Suspended func()
 }
 
-// Node is the authority of one member. Its methods may be called concurrently. The zero value serves
-// for ever.
+// Node is the authority of one member. Its methods may be called concurrently. The zero value
+// serves for ever.
 type Node struct {
 	cfg     Config
 	started time.Time
@@ -177,8 +179,8 @@ func (n *Node) tick() (isIdle bool) {
 	return isIdle
 }
 
-// maxSkewChange is by how much the wall clock may gain on the monotonic one between two inputs. More
-// means that the machine was suspended, or that its clock was set.
+// maxSkewChange is by how much the wall clock may gain on the monotonic one between two inputs.
+// More means that the machine was suspended, or that its clock was set.
 const maxSkewChange = 20 * time.Millisecond
 
 // input calls the function do with the state machine locked, and then acts on the result. It does
@@ -316,8 +318,8 @@ func (n *Node) await(ctx context.Context, holds func() bool) bool {
 	}
 }
 
-// AwaitView waits until a view meets a condition. It returns false if ctx ends, the member closes or
-// it lacks its quorum first.
+// AwaitView waits until a view meets a condition. It returns false if ctx ends, the member closes
+// or it lacks its quorum first.
 func (n *Node) AwaitView(ctx context.Context, meets func(*peers.View) bool) (ok bool) {
 	n.await(ctx, func() bool {
 		ok = meets(n.cfg.Peers.View())
@@ -356,9 +358,9 @@ func (n *Node) BeginLeave() {
 	n.input(func(now view.Time) { n.machine.Leave(now) })
 }
 
-// AwaitLeft waits after BeginLeave until the cluster no longer needs this member's vote. Its handoff
-// must have ended, and what is left of its entries is lost. AwaitLeft returns false if ctx ends, or the
-// member lacks its quorum first.
+// AwaitLeft waits after BeginLeave until the cluster no longer needs this member's vote. Its
+// handoff must have ended, and what is left of its entries is lost. AwaitLeft returns false if ctx
+// ends, or the member lacks its quorum first.
 func (n *Node) AwaitLeft(ctx context.Context) (hasLeft bool) {
 	n.await(ctx, func() bool {
 		if v := n.View(); v.IsOpen && v.IsLeaving() {

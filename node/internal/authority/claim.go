@@ -106,8 +106,8 @@ func (n *Node) NewClaim(name string) *Claim {
 }
 
 // Open announces the group. The member must already answer requests for it. Open usually returns
-// once all members know of the group. Otherwise calls wait for that. isOneOfMany is true if the caller
-// must not wait for a further view either: see openBurst.
+// once all members know of the group. Otherwise calls wait for that. isOneOfMany is true if the
+// caller must not wait for a further view either: see openBurst.
 func (c *Claim) Open(replicas int, hasLoader bool, originID string) (isOneOfMany bool) {
 	n, g := c.Node, c.Members.Group()
 	g.Replicas, g.HasLoader = uint32(min(replicas, math.MaxInt32)), hasLoader
@@ -282,8 +282,8 @@ func (c *Claim) TryBegin(hash uint64) (Running, bool) {
 // ID returns the identity under which the write began.
 func (r Running) ID() uint64 { return r.id }
 
-// IsLeased reports whether the member has a lease, under the identity with which the write began. It
-// is true for the zero value.
+// IsLeased reports whether the member has a lease, under the identity with which the write began.
+// It is true for the zero value.
 func (r Running) IsLeased() bool {
 	return r.claim == nil || (r.claim.Node.Serves() && r.claim.Node.ID() == r.id)
 }

@@ -148,8 +148,8 @@ func (n *Node) compareGossipLocked(now view.Time) {
 	n.machine.SetFailed(now, failed)
 }
 
-// findEvidenceLocked buries the silent members that the seeds no longer list. A list that lacks this
-// member, or has a silent one, says nothing: this member may be the one that is cut off.
+// findEvidenceLocked buries the silent members that the seeds no longer list. A list that lacks
+// this member, or has a silent one, says nothing: this member may be the one that is cut off.
 func (n *Node) findEvidenceLocked(now view.Time) {
 	seeds := n.contacts.seeds
 	if len(seeds.Dropped) == 0 || now < n.standing.Load().stuckFrom {
@@ -168,8 +168,8 @@ func (n *Node) findEvidenceLocked(now view.Time) {
 	}
 }
 
-// Forget takes an operator's word that a member is dead. It reports whether this one was waiting for
-// that member.
+// Forget takes an operator's word that a member is dead. It reports whether this one was waiting
+// for that member.
 func (n *Node) Forget(name string) (wasMissing bool) {
 	n.input(func(now view.Time) {
 		for _, m := range n.machine.Missing() {

@@ -21,8 +21,8 @@ type standing struct {
 	publishedAt view.Time
 	cleanID     uint64 // see Node.cleanID; 0 unless that is the current identity
 
-	// The member serves until this time, by both clocks. Only the wall clock runs while a machine is
-	// suspended. A machine that stops both is an exception in docs/trust.md, because its member
+	// The member serves until this time, by both clocks. Only the wall clock runs while a machine
+	// is suspended. A machine that stops both is an exception in docs/trust.md, because its member
 	// cannot tell these histories apart:
 	//
 	//  1. It has run all the time.
@@ -132,8 +132,8 @@ func (n *Node) Since(t time.Time) time.Duration {
 	return read.Sub(t)
 }
 
-// Serves reports whether the member has a lease. All writes that have been acknowledged for the keys
-// of which it has entries have then reached it.
+// Serves reports whether the member has a lease. All writes that have been acknowledged for the
+// keys of which it has entries have then reached it.
 func (n *Node) Serves() bool { return n.ServesFor() > 0 }
 
 // IsClean reports whether the store has no entries from before the identity in v.
@@ -148,8 +148,8 @@ func (n *Node) current() (*standing, view.Time) {
 	return n.standing.Load(), now
 }
 
-// IsInCluster reports whether the member can send calls to the owners of their keys: it has a lease,
-// or is a client of a working cluster.
+// IsInCluster reports whether the member can send calls to the owners of their keys: it has a
+// lease, or is a client of a working cluster.
 func (n *Node) IsInCluster() bool {
 	return n.Serves() || n.clock(time.Now()) < n.standing.Load().clientUntil
 }

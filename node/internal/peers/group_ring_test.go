@@ -9,8 +9,9 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 )
 
-// viewAt returns the group's view at the member self, after a history of views since the last settled
-// one. Each letter is a member, and a capital one is leaving. The first cleared views are cleared.
+// viewAt returns the group's view at the member self, after a history of views since the last
+// settled one. Each letter is a member, and a capital one is leaving. The first cleared views are
+// cleared.
 func viewAt(t *testing.T, self rune, replicas uint32, cleared uint64, history ...string) *peers.View {
 	c := newCluster(t, "a")
 	ring := c.NewGroupRing("g", 0)

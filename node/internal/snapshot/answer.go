@@ -14,12 +14,13 @@ const (
 	// MaxQuestionBytes bounds a question.
 	MaxQuestionBytes = 1 << 20
 
-	// anyVersion is the version of a write that replaces each entry of its key. The clock of a member
-	// that was excluded has not reached the others, so their later writes may have lower versions.
+	// anyVersion is the version of a write that replaces each entry of its key. The clock of a
+	// member that was excluded has not reached the others, so their later writes may have lower
+	// versions.
 	anyVersion = math.MaxUint64
 
-	// An answer begins sentTerms early, for the writes that failed while they waited for the asker's
-	// exclusion. Those that succeeded were recorded again afterwards.
+	// An answer begins sentTerms early, for the writes that failed while they waited for the
+	// asker's exclusion. Those that succeeded were recorded again afterwards.
 	sentTerms = 10
 )
 

@@ -11,9 +11,9 @@ const (
 	// It is less than the default of LoadTimeout.
 	patience = 8 * time.Second
 
-	// withheldFor is for how long after a group was made its keys are not taken for absent while the
-	// restore waits for other members. These may never return, and mayHave is also true for one in
-	// eight keys that were never saved, so it is much shorter than the default of MaxAge.
+	// withheldFor is for how long after a group was made its keys are not taken for absent while
+	// the restore waits for other members. These may never return, and mayHave is also true for one
+	// in eight keys that were never saved, so it is much shorter than the default of MaxAge.
 	withheldFor = time.Minute
 )
 
