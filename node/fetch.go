@@ -152,14 +152,15 @@ func (g *Group) awaitNextOwner(ctx context.Context, since time.Time, v *peers.Vi
 	}
 	hash := g.space.Hash(key)
 	auth, owner := &g.node.authority, v.Owner(hash)
+	if owner.IsSelf() {
+		return !g.loads.AwaitActing(ctx, since, hash) && g.isElsewhere(hash)
+	}
 	ctx, cancel := g.loads.Patience(ctx, since)
 	defer cancel()
-	wasFailing := !owner.IsSelf() && owner.FailingFor() > 0
+	wasFailing := owner.FailingFor() > 0
 	for began := time.Now(); ctx.Err() == nil; {
 		changed := auth.Changes()
 		switch {
-		case owner.IsSelf():
-			return !g.loads.AwaitActing(ctx, since, hash) && g.isElsewhere(hash)
 		case !auth.AwaitCluster(ctx):
 			return false
 		case !g.members.View().HasSamePlacement(v), wasFailing && owner.FailingFor() == 0:
