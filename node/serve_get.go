@@ -166,7 +166,9 @@ func (p *peerGet) answer(ctx context.Context, key string) message.GetReply {
 	g.meter.CountServed(1)
 	arrived := g.instant()
 	hash := g.space.Hash(key)
-	g.loads.AwaitActing(ctx, p.waitingSince(), hash)
+	if !p.awaitActing(ctx, hash) {
+		return message.DeclineAsNotOwner(g.node.name)
+	}
 	if leased := (message.GetReply{}); p.answerWithLease(hash, key, &leased) {
 		return leased
 	}
@@ -194,6 +196,17 @@ func (p *peerGet) answer(ctx context.Context, key string) message.GetReply {
 	reply := p.replyWith(hash, key, &a, err)
 	reply.LoadAge = p.loadAge(arrived, &a)
 	return reply
+}
+
+// awaitActing waits while this node is about to act on a key, and returns false if the sender must
+// do that instead. Only the sender of a Loader's Get knows how much time the outer calls have.
+func (p *peerGet) awaitActing(ctx context.Context, hash uint64) bool {
+	g := p.group
+	if p.Nested && p.IsForOwner() && g.cfg.Load != nil {
+		return g.claim.Acts(hash)
+	}
+	g.loads.AwaitActing(ctx, p.waitingSince(), hash)
+	return true
 }
 
 // isMisdirected reports whether this node does not own a key.

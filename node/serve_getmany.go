@@ -142,10 +142,10 @@ func (m *peerGetMany) sortMissing(ctx context.Context, missing []int) (cold, oth
 	var due []string
 	for _, i := range missing {
 		key, hash := m.keys[i], g.space.Hash(m.keys[i])
-		g.loads.AwaitActing(ctx, m.waitingSince(), hash)
+		mayAnswer := m.awaitActing(ctx, hash)
 		a, held := g.store.Lookup(key)
 		switch {
-		case len(key) > g.cfg.MaxKeyBytes || m.isMisdirected(hash):
+		case len(key) > g.cfg.MaxKeyBytes || m.isMisdirected(hash) || !mayAnswer:
 		case !held || a.Version <= m.NewerThan:
 			cold = append(cold, i)
 			continue

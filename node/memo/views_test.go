@@ -93,13 +93,15 @@ func TestAFailedLoadIsNotRepeatedWithoutALease(t *testing.T) {
 }
 
 func TestGetsSucceedWhileTheOwnerOfTheirTagsIsReplaced(t *testing.T) {
-	withChain(t, func(t *testing.T, c *chain) {
-		c.check(c.nodes[2].Close())
-		for n, end := 0, time.Now().Add(5*time.Second); time.Now().Before(end); n++ {
-			if got, err := c.get(n%2, n/2, 5*time.Second); got != 1 || err != nil {
-				t.Errorf("got %d, %v at %v before the end", got, err, time.Until(end))
+	for _, deadline := range []time.Duration{200 * time.Millisecond, 5 * time.Second} {
+		withChain(t, func(t *testing.T, c *chain) {
+			c.check(c.nodes[2].Close())
+			for n, end := 0, time.Now().Add(5*time.Second); time.Now().Before(end); n++ {
+				if got, err := c.get(n%2, n/2, deadline); got != 1 || err != nil {
+					t.Errorf("within %v: got %d, %v at %v before the end", deadline, got, err, time.Until(end))
+				}
+				time.Sleep(100 * time.Millisecond)
 			}
-			time.Sleep(100 * time.Millisecond)
-		}
-	})
+		})
+	}
 }
