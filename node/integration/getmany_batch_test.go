@@ -151,13 +151,14 @@ func TestGetManyFailsOverFromStoppedOwner(t *testing.T) {
 		}
 		stopped.stop()
 		defer stopped.resume()
-		for round := range 2 {
+		// The first two rounds wait for the exclusion, each for up to half of LoadTimeout.
+		for round, most := range []time.Duration{5 * time.Second, 5 * time.Second, time.Second} {
 			began := time.Now()
 			found, err := groups[0].GetMany(t.Context(), keys)
 			if err != nil || len(found) != len(keys) {
 				t.Errorf("found %d of %d: %v", len(found), len(keys), err)
 			}
-			if most := []time.Duration{5 * time.Second, time.Second}[round]; time.Since(began) > most {
+			if time.Since(began) > most {
 				t.Errorf("round %d took %v, more than %v", round, time.Since(began), most)
 			}
 		}
