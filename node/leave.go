@@ -172,7 +172,8 @@ func (n *Node) leaveView(ctx context.Context) {
 	ctx, cancel := withoutShare(ctx, 2)
 	defer cancel()
 	n.near.Leave(ctx)
-	if !n.authority.AwaitLeft(ctx) && n.ctx.Err() == nil {
+	hasLeft := !n.handoff.OwesReplicas() && n.authority.AwaitLeft(ctx)
+	if !hasLeft && n.ctx.Err() == nil {
 		n.log.Warn().Msg("shutting down before the other members have agreed to that; they treat it as a crash")
 	}
 	n.stopStoring()

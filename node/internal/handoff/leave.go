@@ -4,6 +4,7 @@ import (
 	"context"
 	"iter"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/p2pcache/p2pcache/internal/deadline"
@@ -11,7 +12,8 @@ import (
 
 // departure is the shutdown of a node.
 type departure struct {
-	end time.Time // when the time for its handoff is over
+	end        time.Time   // when the time for its handoff is over
+	isCutShort atomic.Bool // Leave has returned before the handoff was complete
 }
 
 // IsLeaving reports whether BeginLeave was called.
@@ -37,6 +39,7 @@ func (m *Manager) Leave(ctx context.Context, saves bool) error {
 	m.cfg.Tasks.Go(func() { m.logProgress(logged) })
 	isDrained := m.awaitDrained(ctx, !saves && m.hasIrreplaceable())
 	m.Stop()
+	m.departure.Load().isCutShort.Store(!isDrained)
 	var late error
 	if !isDrained {
 		late = deadline.Err(ctx)
@@ -48,6 +51,16 @@ func (m *Manager) hasIrreplaceable() bool {
 	return slices.ContainsFunc(m.all(), func(rb *Rebalancer) bool {
 		return rb.isIrreplaceable() && rb.Store.Raw.Stats().Owned.Entries > 0
 	})
+}
+
+// OwesReplicas reports whether Leave has left entries unsent that other members hold too. Those rely
+// on this node to send them, and do so themselves only if it is excluded.
+func (m *Manager) OwesReplicas() bool {
+	owes := func(rb *Rebalancer) bool {
+		v := rb.Store.Members.View()
+		return v.IsLeaving() && v.Replicas > 1 && v.Ring.Len() > 1 && rb.countValues() > 0
+	}
+	return m.departure.Load().isCutShort.Load() && slices.ContainsFunc(m.all(), owes)
 }
 
 // awaitDrained returns false if ctx ends first, or no view will come in which this node is leaving.
