@@ -44,6 +44,8 @@ var usualCases = []string{
 	"2.pause-b.leave-a.join-a.restart-aa",
 	"2.partition-a.restart-aa.join-a.leave-a.restart-aa.join-b.join-b",
 	"3.pause-c.deploy-a",
+	"2.reject-a.crash-a.deploy-b",
+	"3.join-a.partition-a.pause-a.restart-bb.pause-d.join-a.join-b",
 	"2.pause-b.partition-a.deploy-a",
 	"3.skew-b.slow-b.pause-a.crash-c.leave-b",
 }

@@ -172,8 +172,8 @@ func (s *simulation) whySplitLocked(m *member, running []*member) excuse {
 	return when(2*ended >= len(known) && hasSuccessor, hiddenSuccessor)
 }
 
-// mayCancel reports whether a write and an earlier one may have removed each other's values. Each is
-// in the journal of another cluster's snapshot, and the later one has the slower clock.
+// mayCancel reports whether a write and an earlier one may have removed each other's values. Each
+// is in the journal of another cluster's snapshot, and the later one has the slower clock.
 func (s *simulation) mayCancel(st *state, c call) bool {
 	return s.clocks && s.snapshots != "" && st.acked > 0 && s.whyUnknown(st, c, c.key.group.origin) == merge
 }

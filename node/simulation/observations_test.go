@@ -268,8 +268,9 @@ func (s *simulation) disagreed(from, until time.Duration) bool {
 	return !s.graceful && slices.ContainsFunc(s.disagree, func(d span) bool { return d.from <= until && d.until >= from })
 }
 
-// operate does what an operator must if members have died unseen: it forgets them, and updates the
-// seeds. It waits until no member is cut off, so that it is never wrong.
+// operate does what an operator must if members have died unseen: it forgets them. If most seeds
+// are dead too, it starts a member with new ones. It waits until no member is cut off, so that it
+// is never wrong.
 func (s *simulation) operate() {
 	now := s.now()
 	s.mu.Lock()
@@ -292,9 +293,14 @@ func (s *simulation) operate() {
 				}
 			}
 		}
-		if seeds := m.observed.seeds.Load(); seeds != nil && !slices.Equal(*seeds, s.seedsOf(m)) {
-			s.timeline.add(s, "an operator updates the seeds of %s", m.name)
-			s.closing.Go(func() { s.join(m) })
-		}
+	}
+	lacksSeeds := func(m *member) bool {
+		status := m.authority.Status()
+		return !status.HadLease && len(status.WaitingFor) == 0 && 2*len(status.SilentSeeds) >= max(status.Seeds, 1)
+	}
+	healthy := s.healthy()
+	if len(healthy) > 0 && holdsForAll(healthy, lacksSeeds) && !s.troubled(now-s.notice, now) {
+		s.timeline.add(s, "an operator starts a member with the current seeds")
+		s.closing.Go(func() { s.start(s.newHost()) })
 	}
 }

@@ -15,8 +15,8 @@ import (
 )
 
 // In any fault, no write takes effect twice, and none that was refused takes effect. Unless all
-// replicas are lost, no acknowledged one is lost either. To see that, each write adds a token of its
-// own to a value. So an Add is like a lock, and an Append like an increment.
+// replicas are lost, no acknowledged one is lost either. To see that, each write adds a token of
+// its own to a value. So an Add is like a lock, and an Append like an increment.
 
 var tokenKeys = []string{"tokens/0", "tokens/1", "tokens/2"}
 

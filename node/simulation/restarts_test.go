@@ -291,6 +291,8 @@ func (r *restart) addMember() {
 
 // newHost returns a name and an address that no member has had.
 func (s *simulation) newHost() launch {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	s.hosts++
 	return launch{name: fmt.Sprintf("n%d", 100+s.hosts), ip: ipOf(100 + s.hosts)}
 }

@@ -24,7 +24,8 @@ type weights map[string]int
 var (
 	basicWeights = weights{"partition": 1, "heal": 1, "join": 1, "leave": 1, "crash": 1, "pause": 1, "restart": 1}
 
-	// A stale value needs a fault in which a write is missed, and then a change that loses the news.
+	// A stale value needs a fault in which a write is missed, and then a change that loses the
+	// news.
 	faultWeights  = weights{"partition": 4, "reject": 3, "pause": 5, "slow": 2, "delay": 1, "late": 1}
 	changeWeights = weights{
 		"join": 12, "leave": 18, "crash": 14, "deploy": 8, "replace": 6, "restart": 4, "move": 10, "cross": 20,
