@@ -22,7 +22,7 @@ func (m *Manager) IsLeaving() bool { return m.departure.Load() != nil }
 // BeginLeave says that the node shuts down, and has until end for its handoff. Call it before the
 // node asks to leave the view.
 func (m *Manager) BeginLeave(end time.Time) {
-	m.departure.Store(&departure{end})
+	m.departure.Store(&departure{end: end})
 	m.progress.update(func(p *progress) {
 		if !p.Running {
 			p.Progress = Progress{Leaving: true}
