@@ -60,6 +60,10 @@ func (n *Node) checkReady() error {
 // readyAfter is how long a new member waits for a cluster before it is ready to read through.
 const readyAfter = 15 * time.Second
 
+// joinsWithin is how long a member may need to join once its seeds resolve. If it were ready before
+// that, a rollout would stop the next member while this one is still outside the cluster.
+const joinsWithin = 8 * time.Second
+
 // checkMistakes returns an error if the member cannot take part in any cluster.
 func (n *Node) checkMistakes() error {
 	if n.cluster == nil || n.Self().GossipAddr == "" { // after SetPeers, gossip does not matter
@@ -82,8 +86,7 @@ func (n *Node) checkMistakes() error {
 // checkNew is Ready for a member that has never been in a cluster.
 func (n *Node) checkNew(s authority.Status) error {
 	p, isIsolated := n.isolationProblem()
-	// The name of another seed may appear only once this one is ready.
-	isMistake := (s.HasUnresolvedSeed && !s.IsSeed) || (n.cluster != nil && n.cluster.IsRejected())
+	isMistake := time.Since(n.authority.UnresolvedUntil()) < joinsWithin || (n.cluster != nil && n.cluster.IsRejected())
 	switch {
 	case s.IsSolitary && !isIsolated: // calls wait for its founding
 		return nil

@@ -24,6 +24,7 @@ const (
 type contacts struct {
 	seeds        membership.Seeds // of a static list, they have only HTTP addresses
 	expectsSeeds bool             // there are seeds, but they are not resolved yet
+	unresolvedAt time.Time        // when seeds for which isUnresolved was true were last replaced
 	gossip       membership.Snapshot
 	isStatic     bool
 
@@ -47,6 +48,25 @@ func (c *contacts) seedAddrs(self string) (addrs []string) {
 	return addrs
 }
 
+// isUnresolved reports whether a seed does not resolve, and this member is no seed itself. If it is
+// one, the name of another seed may appear only once it is ready.
+func (c *contacts) isUnresolved() bool {
+	isUnknown := func(s membership.Seed) bool { return s.Addr == "" }
+	isSelf := func(s membership.Seed) bool { return s.IsSelf }
+	return slices.ContainsFunc(c.seeds.All, isUnknown) && !slices.ContainsFunc(c.seeds.All, isSelf)
+}
+
+// UnresolvedUntil returns the last time at which a seed did not resolve while this member was no seed
+// itself, or the zero time.
+func (n *Node) UnresolvedUntil() time.Time {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.contacts.isUnresolved() {
+		return time.Now()
+	}
+	return n.contacts.unresolvedAt
+}
+
 // editContacts changes the contacts, also before Start.
 func (n *Node) editContacts(edit func(*contacts)) {
 	n.mu.Lock()
@@ -58,9 +78,13 @@ func (n *Node) editContacts(edit func(*contacts)) {
 // SetSeeds reports the seeds of gossip.
 func (n *Node) SetSeeds(seeds membership.Seeds) {
 	n.editContacts(func(c *contacts) {
-		if !c.isStatic {
-			c.seeds = seeds
+		if c.isStatic {
+			return
 		}
+		if c.isUnresolved() {
+			c.unresolvedAt = time.Now()
+		}
+		c.seeds = seeds
 	})
 }
 

@@ -224,11 +224,10 @@ type Status struct {
 
 	// Seeds is the number of seeds, and SilentSeeds has those that do not answer. They matter only
 	// if the process knows no view.
-	Seeds             int
-	SilentSeeds       []string
-	IsSeed            bool
-	HasUnresolvedSeed bool
-	IsSolitary        bool // it has no seed but itself
+	Seeds       int
+	SilentSeeds []string
+	IsSeed      bool
+	IsSolitary  bool // it has no seed but itself
 }
 
 // Status returns the member's status.
@@ -244,7 +243,6 @@ func (n *Node) Status() Status {
 	s.WaitingFor, s.Since = n.machine.Missing(), n.started.Add(n.machine.LackingSince())
 	for _, seed := range n.contacts.seeds.All {
 		s.IsSeed = s.IsSeed || seed.IsSelf
-		s.HasUnresolvedSeed = s.HasUnresolvedSeed || seed.Addr == ""
 		if !seed.IsSelf && !n.answersLocked(seed.HTTPAddr) {
 			s.SilentSeeds = append(s.SilentSeeds, cmp.Or(seed.Addr, "a seed that is invalid or does not resolve"))
 		}
