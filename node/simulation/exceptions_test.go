@@ -219,7 +219,7 @@ func (s *simulation) whyLostAll(k subject, set time.Duration) excuse {
 
 func (s *simulation) whyLostLocked(p *period, k subject, set time.Duration) excuse {
 	losses := slices.DeleteFunc(slices.Clone(p.losses), func(l loss) bool { return l.group != allGroups && l.group != k.group })
-	if len(losses) == 0 || losses[len(losses)-1].at < set {
+	if !slices.ContainsFunc(losses, func(l loss) bool { return l.at+l.lease >= set }) {
 		return none
 	}
 	lost := make(map[*member]int)

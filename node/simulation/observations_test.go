@@ -77,6 +77,7 @@ type loss struct {
 	at     time.Duration
 	member *member // nil stands for all
 	group  string
+	lease  time.Duration // for how long an excluded member may still accept writes
 }
 
 const allGroups = ""
@@ -96,7 +97,7 @@ func (s *simulation) noteLoss(m *member, group string) {
 		}
 		p.excluded = append(p.excluded, m.authority.ID())
 	}
-	p.losses = append(p.losses, loss{s.now(), m, group})
+	p.losses = append(p.losses, loss{at: s.now(), member: m, group: group})
 }
 
 func (s *simulation) noteLossOfAll() { s.noteLoss(nil, allGroups) }
@@ -168,7 +169,7 @@ func (s *simulation) noteExclusionLocked(id, process uint64) {
 	if i < 0 || s.members[i].ending.Load() || slices.ContainsFunc(s.periods, isNoted) {
 		return
 	}
-	p.excluded, p.losses = append(p.excluded, id), append(p.losses, loss{now, s.members[i], allGroups})
+	p.excluded, p.losses = append(p.excluded, id), append(p.losses, loss{now, s.members[i], allGroups, s.inTerms(2 * time.Second)})
 	isCause := func(t *trouble) bool { return t.delays() && !t.harmless && t.during(p.from-s.notice, now) }
 	if p.split == none && !slices.ContainsFunc(s.troubles, isCause) {
 		s.broken("at %.4f, %s was excluded without a fault", now.Seconds(), s.members[i].name)
