@@ -226,7 +226,7 @@ func TestGetWithLongerOriginLagHasOwnerReloadOnce(t *testing.T) {
 		"no replicas": {1, usual},
 		"replicas":    {2, usual},
 		"clock skew":  {2, lastClockAhead},
-		"no leases":   {2, broadcasting},
+		"no leases":   {2, withStaticList},
 	} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {

@@ -92,7 +92,7 @@ func wantAllWithin(ctx context.Context, t *testing.T, g *node.Group, keys []stri
 }
 
 func TestStaleValueIsServedEverywhereDuringLoad(t *testing.T) {
-	for _, mode := range []func(int, *node.Config){func(int, *node.Config) {}, broadcasting} {
+	for _, mode := range []func(int, *node.Config){func(int, *node.Config) {}, withStaticList} {
 		simulate(t, func(t *testing.T, s simulation) {
 			var o outage
 			nodes := s.start(3, mode)

@@ -482,8 +482,8 @@ func getConcurrently(t *testing.T, groups []*node.Group, keys []string, times in
 
 func TestAPrivateValueReachesOneCaller(t *testing.T) {
 	for name, edit := range map[string]func(int, *node.Config){
-		"lending":      func(int, *node.Config) {},
-		"broadcasting": broadcasting,
+		"lending":     func(int, *node.Config) {},
+		"static list": withStaticList,
 	} {
 		for _, batches := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s, LoadMany %t", name, batches), func(t *testing.T) {

@@ -48,8 +48,8 @@ func (s simulation) start(n int, edit ...func(int, *node.Config)) []*node.Node {
 	return nodes
 }
 
-// broadcasting has simulation.start give the nodes a static member list. It supplies their seeds.
-func broadcasting(_ int, cfg *node.Config) { cfg.Cluster = staticCluster }
+// withStaticList has simulation.start give the nodes a static member list. It supplies their seeds.
+func withStaticList(_ int, cfg *node.Config) { cfg.Cluster = staticCluster }
 
 const staticCluster = "static"
 
