@@ -165,7 +165,7 @@ func TestEvidenceOfAnExit(t *testing.T) {
 	})
 	t.Run("a refusal on a loopback address", func(t *testing.T) {
 		refuse := func(context.Context, string, string) (net.Conn, error) { return nil, syscall.ECONNREFUSED }
-		for _, addr := range []string{"127.0.0.1:1", "[::1]:1", "localhost:1"} {
+		for _, addr := range []string{"127.0.0.1:1", "[::1]:1"} {
 			c := transport.NewClient(transport.ClientConfig{Addr: addr, Process: 1, Dial: refuse})
 			if err := c.AwaitExit(within(t)); err != nil {
 				t.Errorf("%s: %v", addr, err)
@@ -175,7 +175,39 @@ func TestEvidenceOfAnExit(t *testing.T) {
 	})
 }
 
+// starvedListener fails to accept once, as if the kernel lacked memory.
+type starvedListener struct {
+	net.Listener
+	isStarved *atomic.Bool
+}
+
+func (l starvedListener) Accept() (net.Conn, error) {
+	if l.isStarved.Swap(false) {
+		return nil, syscall.ENOBUFS
+	}
+	return l.Listener.Accept()
+}
+
 func TestNoEvidenceOfAnExit(t *testing.T) {
+	inSimulation(t, "a refusal by one address of localhost", func(t *testing.T, _ *remote) {
+		refuse := func(context.Context, string, string) (net.Conn, error) { return nil, syscall.ECONNREFUSED }
+		c := transport.NewClient(transport.ClientConfig{Addr: "localhost:1", Process: 1, Dial: refuse})
+		t.Cleanup(c.Close)
+		watch(t, c)(time.Minute, false)
+	})
+	inSimulation(t, "a kernel without memory", func(t *testing.T, r *remote) {
+		l := starvedListener{r.listen(), new(atomic.Bool)}
+		l.isStarved.Store(true)
+		s := transport.NewServer(transport.ServerConfig{Handler: &handler{}})
+		s.Start(l)
+		defer s.Close()
+		time.Sleep(time.Second)
+		conn, err := r.net.Host(netip.MustParseAddr("10.0.0.2")).Dial(t.Context(), remoteAddr)
+		if err != nil {
+			t.Fatalf("the server has closed its port: %v", err)
+		}
+		conn.Close()
+	})
 	inSimulation(t, "a reset and refusals", func(t *testing.T, r *remote) {
 		s := r.start(1, transport.ServerConfig{})
 		expect := watch(t, r.client(transport.ClientConfig{}))

@@ -98,9 +98,10 @@ func awaitFIN(ctx context.Context, conn net.Conn) bool {
 	return errors.Is(err, io.EOF)
 }
 
-// isLoopback reports whether the member is on this machine, with no firewall in between.
+// isLoopback reports whether the member is on this machine, with no firewall in between. The name
+// localhost does not count: a dial reports the refusal of one of its addresses, even if the member
+// listens on the other.
 func (e *Endpoint) isLoopback() bool {
-	host := e.Base.Hostname()
-	ip, err := netip.ParseAddr(host)
-	return host == "localhost" || (err == nil && ip.IsLoopback())
+	ip, err := netip.ParseAddr(e.Base.Hostname())
+	return err == nil && ip.IsLoopback()
 }

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"syscall"
 	"time"
 
 	"github.com/p2pcache/p2pcache/internal/access"
@@ -21,9 +22,17 @@ type serverListener struct {
 	server *Server
 }
 
-// Accept implements net.Listener.
+// acceptPause is how long Accept waits while the kernel lacks memory.
+const acceptPause = 50 * time.Millisecond
+
+// Accept implements net.Listener. It outlasts a lack of memory, for which net/http would close the
+// port. Other members would take that for the exit of this process.
 func (l serverListener) Accept() (net.Conn, error) {
 	conn, err := l.Listener.Accept()
+	for errors.Is(err, syscall.ENOBUFS) || errors.Is(err, syscall.ENOMEM) {
+		time.Sleep(acceptPause)
+		conn, err = l.Listener.Accept()
+	}
 	if err != nil {
 		return nil, err
 	}
