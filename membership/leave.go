@@ -53,8 +53,7 @@ func (c *Cluster) announceLeave(ctx context.Context, left bool) error {
 	err := c.whileOpen(func() {
 		c.table.startLeaving()
 		self := c.Self()
-		// If ctx has ended, the caller may not have finished its work: see Member.HasLeft.
-		intent := &pb.Departure{Name: []byte(self.Name), Boot: self.Boot, Left: left && ctx.Err() == nil}
+		intent := &pb.Departure{Name: []byte(self.Name), Boot: self.Boot, Left: left}
 		c.tellEach(intent)
 		if left {
 			_ = c.list.Leave(noWait) // times out: see updateMeta
@@ -140,7 +139,7 @@ func (t *table) handleLeaveIntent(name string, boot uint64, left bool) bool {
 	m, known := t.others[name]
 	if !known {
 		if last, ok := t.gone[name]; ok && last.Boot == boot { // it has just disappeared
-			last.Draining, last.HasLeft = true, last.HasLeft || left
+			last.Draining = true
 			t.gone[name] = last
 		}
 		return false
@@ -148,7 +147,7 @@ func (t *table) handleLeaveIntent(name string, boot uint64, left bool) bool {
 	if m.Boot != boot || m.Draining && !left {
 		return false
 	}
-	m.Draining, m.HasLeft = true, left
+	m.Draining = true
 	if left {
 		t.leftBoots[name] = boot
 		t.dropLocked(m)

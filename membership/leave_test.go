@@ -152,27 +152,11 @@ func TestConcurrentLeavesDoNotHang(t *testing.T) {
 			}
 			leaving.Wait()
 			left := s.members[1].Snapshot().Left
-			if len(left) != size-staying || slices.ContainsFunc(left, func(m membership.Member) bool { return !m.HasLeft }) {
+			if len(left) != size-staying {
 				s.t.Errorf("these have left: %+v", left)
 			}
 		})
 	}
-}
-
-func TestDeathAfterDrainIsNotALeave(t *testing.T) {
-	simulate(t, 0, func(s *simulation) {
-		s.listen(1)
-		s.start(2, 1)
-		s.agree(time.Minute, 1, 2)
-		if err := s.members[2].Drain(s.t.Context()); err != nil {
-			s.t.Fatal(err)
-		}
-		s.kill(2)
-		s.agree(time.Minute, 1)
-		if left := s.members[1].Snapshot().Left; len(left) != 1 || left[0].HasLeft {
-			s.t.Errorf("these have left: %+v", left)
-		}
-	})
 }
 
 func TestAJoinerDoesNotLearnOfAMemberThatHasJustLeft(t *testing.T) {

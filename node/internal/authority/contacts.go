@@ -142,9 +142,9 @@ func (n *Node) applyContactsLocked(now view.Time) {
 	n.compareGossipLocked(now)
 }
 
-// compareGossipLocked finds the members that gossip has lost. One has exited if it said so, or if
-// a later process has got its name. Gossip may also bring back an earlier one, from a member that
-// was paused.
+// compareGossipLocked finds the members that gossip has lost. One has exited if a later process has
+// got its name. Gossip may also bring back an earlier one, from a member that was paused. A member
+// that says that it has left may still vote.
 func (n *Node) compareGossipLocked(now view.Time) {
 	c := &n.contacts
 	listed, named := make(map[uint64]uint64), make(map[string]uint64)
@@ -159,8 +159,7 @@ func (n *Node) compareGossipLocked(now view.Time) {
 			continue
 		}
 		seen[process], failed[process] = boot, true
-		hasLeft := func(left membership.Member) bool { return left.Process == process && left.HasLeft }
-		if named[m.Name] > boot || slices.ContainsFunc(c.gossip.Left, hasLeft) {
+		if named[m.Name] > boot {
 			n.machine.Exited(now, m.ID)
 		}
 	}
