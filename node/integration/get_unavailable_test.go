@@ -3,7 +3,6 @@ package integration_test
 import (
 	"context"
 	"errors"
-	"net"
 	"net/http"
 	"slices"
 	"testing"
@@ -21,46 +20,6 @@ func wantUnknown(t *testing.T, what string, err error) {
 	_, ofOrigin := errors.AsType[*node.OriginError](err)
 	if !unreachable || ofOrigin || errors.Is(err, node.ErrNotFound) {
 		t.Errorf("%s: %v, want an UnreachableError", what, err)
-	}
-}
-
-// startMutable is startStoppable for members that also send no requests while they are stopped.
-func (s simulation) startMutable(n int) (nodes []*node.Node, stoppers []*stopper) {
-	s.t.Helper()
-	nodes = nodetest.Start(s.t, n, func(i int, cfg *node.Config) {
-		l := stoppable(s.listen())
-		stoppers = append(stoppers, l)
-		cfg.Listener = l
-		s.over(i, cfg)
-		machineOf(cfg).Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
-			c, err := s.dial(ctx, network, addr)
-			if err != nil {
-				return nil, err
-			}
-			return mutedConn{c, l}, nil
-		}
-	})
-	for _, l := range stoppers {
-		s.t.Cleanup(l.resume)
-	}
-	return nodes, stoppers
-}
-
-// mutedConn fails its writes while a member is stopped.
-type mutedConn struct {
-	net.Conn
-	s *stopper
-}
-
-func (c mutedConn) Write(b []byte) (int, error) {
-	c.s.mu.Lock()
-	gate := c.s.gate
-	c.s.mu.Unlock()
-	select {
-	case <-gate:
-		return c.Conn.Write(b)
-	default:
-		return 0, net.ErrClosed
 	}
 }
 

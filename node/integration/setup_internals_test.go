@@ -6,7 +6,6 @@ import (
 	"reflect"
 	"time"
 
-	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/internal/authority"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
@@ -39,11 +38,10 @@ func clientMachineOf(cfg *node.ClientConfig) *nodemachine.Machine {
 	return fieldOf[nodemachine.Machine](cfg)
 }
 
-func peersOf(n *node.Node) *peers.Set           { return fieldOf[peers.Set](n) }
-func authorityOf(n *node.Node) *authority.Node  { return fieldOf[authority.Node](n) }
-func clockOf(n *node.Node) *hlc.Clock           { return fieldOf[hlc.Clock](n) }
-func handoffOf(n *node.Node) *handoff.Manager   { return fieldOf[handoff.Manager](n) }
-func gossipOf(n *node.Node) *membership.Cluster { return *fieldOf[*membership.Cluster](n) }
+func peersOf(n *node.Node) *peers.Set          { return fieldOf[peers.Set](n) }
+func authorityOf(n *node.Node) *authority.Node { return fieldOf[authority.Node](n) }
+func clockOf(n *node.Node) *hlc.Clock          { return fieldOf[hlc.Clock](n) }
+func handoffOf(n *node.Node) *handoff.Manager  { return fieldOf[handoff.Manager](n) }
 
 // seal makes n store nothing any more, like a member that has left.
 func seal(n *node.Node) { authorityOf(n).Stop() }

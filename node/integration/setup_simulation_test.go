@@ -4,14 +4,12 @@ import (
 	"context"
 	"net"
 	"net/netip"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
@@ -150,68 +148,6 @@ func (s simulation) listenAt(addr string) net.Listener {
 }
 
 var loopback = netip.MustParseAddr("127.0.0.1")
-
-// Gossip reaches the members at different times, so their views may differ. The following functions
-// give one node another view. From then on, gossip no longer changes that node's view.
-
-// snapshots numbers the snapshots that tests make. They are newer than all that come from gossip.
-var snapshots atomic.Uint64
-
-// seeEdited gives a node the snapshot that gossip has told it, after edit has changed a copy.
-func seeEdited(n *node.Node, edit func(*membership.Snapshot)) {
-	snapshot := gossipOf(n).Snapshot()
-	snapshot.Version = 1<<32 + snapshots.Add(1)
-	snapshot.Members, snapshot.Left = slices.Clone(snapshot.Members), slices.Clone(snapshot.Left)
-	edit(&snapshot)
-	peersOf(n).Apply(snapshot)
-}
-
-// seeAll gives a node the view that gossip has told it so far.
-func seeAll(n *node.Node) { seeEdited(n, func(*membership.Snapshot) {}) }
-
-// seeRing makes a node see only some members on the ring. It sees the others as draining.
-func seeRing(n *node.Node, ring ...*node.Node) {
-	drain := func(members []membership.Member) []membership.Member {
-		for i, m := range members {
-			members[i].Draining = !isAmong(m, ring)
-		}
-		return members
-	}
-	seeEdited(n, func(s *membership.Snapshot) { drain(s.Members) })
-}
-
-// seeHeavy makes a node see some members with the largest weight, so that they own nearly all keys.
-// Use it only for reads: the order of writes assumes that the weight of a process never changes.
-func seeHeavy(n *node.Node, heavy ...*node.Node) {
-	seeEdited(n, func(s *membership.Snapshot) {
-		for i, m := range s.Members {
-			if isAmong(m, heavy) {
-				s.Members[i].Weight = node.MaxWeight
-			}
-		}
-	})
-}
-
-func isAmong(m membership.Member, nodes []*node.Node) bool {
-	return slices.ContainsFunc(nodes, func(n *node.Node) bool { return n.Self().Name == m.Name })
-}
-
-// seeFailed makes a node take a member for failed.
-func seeFailed(n, member *node.Node) {
-	seeEdited(n, func(s *membership.Snapshot) { takeOut(s, member) })
-}
-
-// seeGone makes a node believe that a member has left. So the node tells it of no writes.
-func seeGone(n, member *node.Node) {
-	seeEdited(n, func(s *membership.Snapshot) { s.Left = append(s.Left, takeOut(s, member)) })
-}
-
-func takeOut(s *membership.Snapshot, member *node.Node) membership.Member {
-	i := slices.IndexFunc(s.Members, func(m membership.Member) bool { return m.Name == member.Self().Name })
-	m := s.Members[i]
-	s.Members = slices.Delete(s.Members, i, i+1)
-	return m
-}
 
 // endWarming waits until nodes that have just met load keys without asking previous owners.
 func endWarming() { time.Sleep(2 * time.Second) }

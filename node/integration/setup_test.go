@@ -400,14 +400,6 @@ func refuses(ask func(context.Context, *transport.Request) (transport.Response, 
 	return err != nil && !errors.Is(err, context.Canceled)
 }
 
-// forgottenByAll makes two nodes forget a third one, so that it gets no writes. It first waits, so
-// that this is later than all that happened before.
-func forgottenByAll(first, second, third *node.Node) {
-	time.Sleep(time.Millisecond)
-	seeGone(first, third)
-	seeGone(second, third)
-}
-
 // increment adds 1 to a counter from all groups at once, so many times.
 func increment(t *testing.T, groups []*node.Group, key string, times int) {
 	t.Helper()

@@ -134,7 +134,7 @@ func TestAnOwnerNamesTheMemberThatItWaitsFor(t *testing.T) {
 func TestNextOwnerNamesFormerOwner(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		c := s.trio(node.GroupConfig{})
-		c.owner.Node.Close()
+		c.owner.Close()
 		waitFor(t, "the owner is excluded", func() bool { return len(peersOf(c.third.Node).View().Others) == 1 })
 		mustSet(t, c.third.g, c.key, "2")
 		c.wantBlame(c.third, c.owner, waits.FormerOwner)

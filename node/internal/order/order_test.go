@@ -162,7 +162,7 @@ func (m *member) LendValue(message.Borrow, uint64, string, uint64) nearcache.Rec
 	return 0
 }
 
-func (m *member) Begin(context.Context, uint64, string) (_ authority.Running, err error) {
+func (m *member) Begin(context.Context, uint64) (_ authority.Running, err error) {
 	m.set(func() { err = m.refuse })
 	return authority.Running{}, err
 }
