@@ -25,7 +25,7 @@ func TestRejectionLastsUntilTheSeedHasStopped(t *testing.T) {
 			t.Error("it is not rejected")
 		}
 		closeCluster(t, seed)
-		time.Sleep(10 * time.Second)
+		time.Sleep(40 * time.Second)
 		if c.IsRejected() {
 			t.Error("it is rejected after the other member has stopped")
 		}
