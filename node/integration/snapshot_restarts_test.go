@@ -382,7 +382,7 @@ func TestSnapshotAppliesCurrentTTLOnlyIfNoExpiry(t *testing.T) {
 		m.group.TTL = time.Minute
 		m.start(nil)
 		for key, want := range map[string]time.Duration{"loaded": time.Minute, "own": time.Hour - time.Second, "set": 0} {
-			if held, ok := hook.Of(m.g).Held(key); !ok || held.TTL != want {
+			if held, ok := hook.Of(m.g).Held(key); !ok || held.TTL.Round(time.Second) != want {
 				t.Errorf("%s: %+v, %v; want the TTL %v", key, held, ok, want)
 			}
 		}

@@ -144,7 +144,9 @@ func TestSnapshotNodeAloneRestoresItsItemsOnce(t *testing.T) {
 		m.start(nil)
 		before.TTL -= time.Second
 		_, brief := hook.Of(m.g).Held("brief")
-		if after, err := m.g.GetItem(t.Context(), "item"); brief || fmt.Sprint(after) != fmt.Sprint(before) {
+		after, err := m.g.GetItem(t.Context(), "item")
+		after.TTL = after.TTL.Round(time.Second) // a restore takes some milliseconds
+		if brief || fmt.Sprint(after) != fmt.Sprint(before) {
 			t.Errorf("%v, %v, want %v; an expired value is back: %v", after, err, before, brief)
 		}
 		m.Close()
@@ -513,7 +515,7 @@ func TestSnapshotRestoredValueKeepsTheStaleTimesOfItsLoader(t *testing.T) {
 			fails, m.group.StaleFor = true, time.Hour
 			m.start(nil)
 			for _, key := range keys {
-				if v, err := m.g.Get(t.Context(), key); err != nil || v.TTL != time.Minute-time.Second {
+				if v, err := m.g.Get(t.Context(), key); err != nil || v.TTL.Round(time.Second) != time.Minute-time.Second {
 					t.Errorf("%s has the TTL %v, %v; want 59s", key, v.TTL, err)
 				}
 			}
