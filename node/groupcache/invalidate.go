@@ -117,8 +117,12 @@ var errGroupcache = errors.New("it appears to run golang/groupcache, which canno
 // send returns nil once a peer has applied an invalidation, or is known to cache nothing.
 func (p *HTTPPool) send(ctx context.Context, peer *listedPeer, data []byte) error {
 	hooks := hook.Of(p.node)
+	var cause error
 	for {
 		err := hooks.SendMessage(ctx, peer.name, mailbox, data)
+		if cause == nil || ctx.Err() == nil { // an attempt that was cut short explains nothing
+			cause = err
+		}
 		switch {
 		case err == nil, peer.hasExited(err):
 			return nil
@@ -131,7 +135,7 @@ func (p *HTTPPool) send(ctx context.Context, peer *listedPeer, data []byte) erro
 		case peer.probe(ctx) == hasLeft: // not the last status: another process may have the address now
 			return nil
 		case !task.Sleep(ctx, retryInterval):
-			return fmt.Errorf("%w; if the peer is gone, remove it from the list of HTTPPool.Set", err)
+			return fmt.Errorf("%w; if the peer is gone, remove it from the list of HTTPPool.Set", cause)
 		}
 	}
 }
