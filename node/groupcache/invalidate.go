@@ -120,7 +120,7 @@ func (p *HTTPPool) send(ctx context.Context, peer *listedPeer, data []byte) erro
 	var cause error
 	for {
 		err := hooks.SendMessage(ctx, peer.name, mailbox, data)
-		if cause == nil || ctx.Err() == nil { // an attempt that was cut short explains nothing
+		if cause == nil || !errors.Is(err, context.DeadlineExceeded) { // a timeout explains nothing
 			cause = err
 		}
 		switch {
