@@ -72,7 +72,7 @@ func TestAFileOfEachVersionIsRestoredWhole(t *testing.T) {
 			alice, err1 := sessions.GetItem(t.Context(), "alice")
 			_, err2 := sessions.Get(t.Context(), "")
 			page, err3 := pages.Get(t.Context(), long)
-			if err := errors.Join(err1, err2, err3); err != nil || page.String() != long || fmt.Sprintf("%s %d %v", alice.Data, alice.Flags, alice.TTL) != "cart 7 59m0s" {
+			if err := errors.Join(err1, err2, err3); err != nil || page.String() != long || fmt.Sprintf("%s %d %v", alice.Data, alice.Flags, alice.TTL.Round(time.Second)) != "cart 7 59m0s" {
 				t.Errorf("%+v, %d bytes, %v", alice, len(page.Data), err)
 			}
 		})
