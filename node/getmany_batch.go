@@ -196,7 +196,8 @@ func (b *batch) takeLeft() (left *batch) {
 func (l *multiGet) askNext(ctx context.Context, b *batch) {
 	var next []batch
 	v, tried := cmp.Or(b.view, l.view), b.tried+1
-	if g := l.group; len(b.items) > 0 {
+	if len(b.items) > 0 {
+		g := l.group
 		first := b.items[0].flight.Hash()
 		isExhausted := tried >= len(holdersToAsk(v, nil, first))
 		if !g.members.View().HasSamePlacement(v) || (isExhausted && g.awaitNextOwner(ctx, l.since, v, b.keys[0])) {

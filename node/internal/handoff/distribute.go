@@ -103,11 +103,13 @@ func (d *distribution) deliver(ctx context.Context, b *batch) {
 			continue
 		}
 		d.manager.count(rb, b)
+		if v.Ring.Len() == 0 {
+			return
+		}
 		t := transfer{rebalancer: rb}
 		for i := range b.offers {
-			if o := &b.offers[i]; v.Ring.Len() > 0 {
-				t.drop(rb.Store.Space.Hash(o.key), o.key, o.entry.Version)
-			}
+			o := &b.offers[i]
+			t.drop(rb.Store.Space.Hash(o.key), o.key, o.entry.Version)
 		}
 		return
 	}
