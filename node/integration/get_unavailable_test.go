@@ -162,7 +162,7 @@ func TestGetFailsWhileKeyIsInPendingSnapshot(t *testing.T) {
 		all := s.machines(2, twoReplicas)
 		m := all[0]
 		m.fill([]string{"kept", "deleted"})
-		stopAll(all...)
+		stopApart(all...)
 		m.start(nil)
 		wantUnknown(t, "Get", second(m.g.Get(t.Context(), "kept")))
 		wantUnknown(t, "Delete", second(m.g.Update(t.Context(), "deleted", node.Update{Op: node.Delete})))

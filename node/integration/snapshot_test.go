@@ -452,7 +452,7 @@ func onStaticList(all ...*machine) (start func(i int)) {
 	for i := range all {
 		start(i)
 	}
-	time.Sleep(time.Second)
+	time.Sleep(3500 * time.Millisecond) // until they have met
 	return start
 }
 
