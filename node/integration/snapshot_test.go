@@ -452,7 +452,7 @@ func onStaticList(all ...*machine) (start func(i int)) {
 	for i := range all {
 		start(i)
 	}
-	time.Sleep(3500 * time.Millisecond) // until they have met
+	time.Sleep(10 * time.Second) // if their invitations cross, they agree only after 5 s
 	return start
 }
 
