@@ -321,6 +321,9 @@ func (n *Node) onStanding(from Peer, h *Hello) {
 		}
 		return
 	}
+	if n.isInvitationVoid(from.ID, theirs) {
+		n.renew()
+	}
 	// A late Hello from a member that has died since is of another cluster if it was half of the
 	// view.
 	isBehind := n.history.index(h.Knows) >= 0
@@ -339,6 +342,13 @@ func (n *Node) onStanding(from Peer, h *Hello) {
 	if !n.isEstablished() && !wasInvited && theirs.outranks(n.standingIfFree()) {
 		n.greet(theirs.Leader, h.Hops+1)
 	}
+}
+
+// isInvitationVoid reports whether a process is the leader that this one has applied to, and has
+// given up its cluster. If two invitations cross, each process would otherwise wait for the other.
+func (n *Node) isInvitationVoid(id ID, theirs Standing) bool {
+	leader := n.applied.to.Leader.ID
+	return n.isApplying() && id.Process == leader.Process && (theirs.Applying || id.Run > leader.Run)
 }
 
 // standingIfFree returns the standing that another cluster must outrank to win this process.

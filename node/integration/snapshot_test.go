@@ -452,7 +452,7 @@ func onStaticList(all ...*machine) (start func(i int)) {
 	for i := range all {
 		start(i)
 	}
-	time.Sleep(10 * time.Second) // if their invitations cross, they agree only after 5 s
+	time.Sleep(time.Second)
 	return start
 }
 
