@@ -53,10 +53,7 @@ func (s seed) list(ctx context.Context, own family) seedList {
 
 // listTargets resolves all targets of the SRV records of s, maxSRVTargets at a time.
 func (s seed) listTargets(ctx context.Context, own family) (addrs []netip.AddrPort, unresolved int, _ error) {
-	targets, err := s.lookUpTargets(ctx)
-	if err != nil {
-		return nil, 0, err
-	}
+	targets, lookupErr := s.lookUpTargets(ctx)
 	var mu sync.Mutex // guards the results
 	var wg sync.WaitGroup
 	slots := make(chan struct{}, maxSRVTargets)
@@ -75,7 +72,7 @@ func (s seed) listTargets(ctx context.Context, own family) (addrs []netip.AddrPo
 	}
 	wg.Wait()
 	slices.SortFunc(addrs, netip.AddrPort.Compare)
-	return addrs, unresolved, nil
+	return addrs, unresolved, lookupErr
 }
 
 // listHost returns the sorted addresses of host in this member's own IP family, or in the other one

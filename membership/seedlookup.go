@@ -55,7 +55,7 @@ func (s seed) resolve(ctx context.Context, f family) (seedAddrs, error) {
 	}
 	bySRV := func(ctx context.Context) error {
 		targets, err := s.lookUpTargets(ctx)
-		if err != nil {
+		if len(targets) == 0 {
 			return err
 		}
 		found.fromSRV, found.targetErr = targets.resolve(ctx, f)
@@ -144,9 +144,9 @@ func lookUpIPs(ctx context.Context, f family, host string) ([]netip.Addr, error)
 // matter: they choose one server, and a member looks for all.
 type srvTargets map[string][]uint16
 
-// lookUpTargets returns at least one target, or an error.
+// lookUpTargets returns at least one target or an error, and both if some records are malformed.
 func (s seed) lookUpTargets(ctx context.Context) (srvTargets, error) {
-	records, err := lookUpSRV(ctx, s.host) // if only some are malformed, it also returns the rest
+	records, err := lookUpSRV(ctx, s.host)
 	targets := make(srvTargets)
 	for _, r := range records {
 		host, port := r.Target, cmp.Or(s.port, r.Port)
@@ -158,12 +158,12 @@ func (s seed) lookUpTargets(ctx context.Context) (srvTargets, error) {
 		}
 	}
 	switch {
-	case len(targets) > 0:
-		return targets, nil
 	case err != nil:
-		return nil, fmt.Errorf("failed to look up SRV records: %w", err)
+		return targets, fmt.Errorf("failed to look up SRV records: %w", err)
+	case len(targets) == 0:
+		return nil, fmt.Errorf("%s has no SRV record with a host and a port", s.host)
 	}
-	return nil, fmt.Errorf("%s has no SRV record with a host and a port", s.host)
+	return targets, nil
 }
 
 // lookUpSRV returns when ctx ends, which net.Resolver.LookupSRV does not if ctx is canceled. The

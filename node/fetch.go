@@ -89,7 +89,8 @@ func (f *fetch) findCopy(ctx context.Context) bool {
 func (f *fetch) nextHolder() (holder, replica *peers.Peer) {
 	var few [4]*peers.Peer
 	holders := holdersToAsk(f.view, few[:0], f.Hash)
-	switch holders = holders[min(f.passed, len(holders)):]; len(holders) {
+	holders = holders[min(f.passed, len(holders)):]
+	switch len(holders) {
 	case 0:
 		return peers.Self, nil
 	case 1:

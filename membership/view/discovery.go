@@ -12,14 +12,7 @@ import (
 //  2. The leader invites it if its own cluster ranks higher, which shows the other direction.
 //  3. It gives up its cluster, and sends a Join. Its identity is now bound to that leader's
 //     cluster.
-//  4. The leader admits it to the next view.
-//
-// The winner of a merge cannot know which keys the loser has written, so it drops all that it can
-// reload. Its entries without an origin stay, which is an exception in docs/trust.md. It cannot
-// tell these histories apart:
-//
-//  1. The loser has written key K, and has evicted it or its tombstone since.
-//  2. The loser has written another key.
+//  4. The leader admits it to the next view. See merge.go for what the members drop then.
 
 const (
 	// greetInterval is how often strangers are greeted. It is well below any Config.FoundDelay.
@@ -370,5 +363,5 @@ func (n *Node) onInvite(from Peer, theirs Standing) {
 		n.renew()
 	}
 	n.applied = application{theirs, n.now}
-	n.send(from, Message{Join: &Join{Cluster: theirs.Cluster, Profile: n.profile, WroteIn: n.wroteIn}})
+	n.send(from, Message{Join: &Join{Cluster: theirs.Cluster, Profile: n.profile, Wrote: n.wrote}})
 }

@@ -26,7 +26,7 @@
 //  8. Each process starts in a provisional cluster of its own, which does not serve. A cluster is
 //     founded once it contains every process that might otherwise found one. See founding.go.
 //  9. Of two clusters that meet, the members of one give up theirs, and join the other. See
-//     discovery.go.
+//     discovery.go and merge.go.
 //
 // # Assumptions
 //

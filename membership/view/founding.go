@@ -39,9 +39,8 @@ type founding struct {
 	// and while the current cluster is founded.
 	former History
 
-	// wroteIn is a cluster that has acknowledged writes, and that this process has given up since
-	// it last served.
-	wroteIn uint64
+	// wrote is by when an earlier cluster of this member had acknowledged its last write.
+	wrote Moment
 
 	renewed   Time // when the process took this identity
 	committed bool // see Status.Committed
@@ -72,8 +71,8 @@ func (n *Node) noteFounded() {
 		n.isTentative = isAlone && n.former == nil && len(n.seeds) == 0
 	}
 	n.isTentative = n.isTentative && isAlone && len(n.seeds) == 0
-	n.Wrote = n.Wrote || n.wroteIn != 0
-	n.isUsed, n.wroteIn = true, 0
+	n.isUsed = true
+	n.passOnWrites()
 	n.former, n.known = nil, nil
 }
 

@@ -76,7 +76,7 @@ type Standing struct {
 type Join struct {
 	Cluster uint64
 	Profile Profile
-	WroteIn uint64 `json:",omitzero"` // see founding.wroteIn
+	Wrote   Moment `json:",omitzero"` // see founding.wrote
 }
 
 // Beat begins a lease round.

@@ -25,6 +25,9 @@ type Config struct {
 
 	// Seeds is the first argument of Node.SetContacts.
 	Seeds []string
+
+	// Wrote is from Node.LastWrite of this member's previous process, if that has saved it.
+	Wrote Moment
 }
 
 // Node is the part of one process in the protocol. It is not safe for concurrent use.
@@ -66,7 +69,7 @@ func New(now Time, cfg Config) *Node {
 	n := &Node{cfg: cfg, now: now, started: now, awake: now, profile: cfg.Profile}
 	n.rand = rand.New(rand.NewPCG(cfg.Process, 0))
 	n.self.Process = cfg.Process
-	n.seeds = cfg.Seeds
+	n.seeds, n.wrote = cfg.Seeds, cfg.Wrote
 	n.renew()
 	n.settle()
 	return n
@@ -260,7 +263,7 @@ func (n *Node) install(v *View, isLast bool) {
 // cluster.
 func (n *Node) renew() {
 	if n.Wrote {
-		n.wroteIn = n.view.Cluster
+		n.wrote = Moment{n.view.Cluster, ongoing}
 	}
 	if n.view != nil && n.isEstablished() {
 		n.former, n.known = n.history, n.history

@@ -2,7 +2,7 @@ package view
 
 import "slices"
 
-// Progress is how far a cluster has come. Its fields only grow, and each message spreads them.
+// Progress is how far a cluster has come. Its fields never go back, and each message spreads them.
 type Progress struct {
 	// Cleared is the number of a view before which no process acts on any view. It is 0 while the
 	// cluster is provisional.
@@ -16,6 +16,9 @@ type Progress struct {
 
 	// Wrote says that a member has acknowledged a write.
 	Wrote bool `json:",omitzero"`
+
+	// Restored is the earliest moment of which a member has restored entries.
+	Restored Moment `json:",omitzero"`
 }
 
 // progress is a member's own part in the Progress of its cluster.
@@ -60,17 +63,6 @@ func (n *Node) Transferred(now Time, tag uint64) {
 	n.settle()
 }
 
-// NoteWrite records that this member acknowledges a write. If its cluster later loses a merge, the
-// winner drops what it can reload.
-func (n *Node) NoteWrite(now Time) {
-	n.setClock(now)
-	if !n.Wrote {
-		n.Wrote = true
-		n.broadcast(Message{})
-	}
-	n.settle()
-}
-
 // beginProgress must be called for each new view.
 func (n *Node) beginProgress() {
 	next := pendingView{number: n.view.Number, fenced: n.now + n.view.Fence}
@@ -83,6 +75,7 @@ func (n *Node) beginProgress() {
 // learn adds what another member of the same cluster knows.
 func (n *Node) learn(p Progress) {
 	n.Clock, n.Wrote = max(n.Clock, p.Clock), n.Wrote || p.Wrote
+	n.Restored = earlier(n.Restored, p.Restored)
 	if p.Cleared > n.Cleared && p.Cleared <= n.view.Number {
 		n.Cleared = p.Cleared
 		n.pending = slices.DeleteFunc(n.pending, func(v pendingView) bool { return v.number <= p.Cleared })

@@ -168,7 +168,7 @@ func (n *Node) admit(c *Change) {
 			continue
 		}
 		c.Put = append(c.Put, Member{ID: j.id, Profile: j.join.Profile, Joined: c.Number})
-		if j.join.WroteIn != 0 && j.join.WroteIn != n.view.Cluster {
+		if n.mayHaveMissed(j.join.Wrote) {
 			c.Drop = max(c.Drop, DropReloadable)
 		}
 	}

@@ -81,6 +81,37 @@ func TestSnapshotValuesSetApartStayUnlessRemoved(t *testing.T) {
 	})
 }
 
+// a had left when b stopped, so b restores without it. No process of a's cluster still runs then.
+func TestSnapshotInvalidationsHoldWhenClustersRunInTurn(t *testing.T) {
+	for _, wrote := range []bool{true, false} {
+		simulate(t, func(t *testing.T, s simulation) {
+			o := echo()
+			all, keys := s.machines(2, node.GroupConfig{Load: o.load}), testKeys(20)
+			a, b := all[0], all[1]
+			a.remove(keys)
+			mustEcho(t, a.g, keys)
+			stopInTurn(a, b)
+			a.start(nil)
+			if wrote {
+				a.remove(keys)
+			}
+			stopAll(a)
+			b.start(nil)
+			time.Sleep(2 * time.Second)
+			for _, invalidates := range []bool{wrote, false} {
+				a.start(b)
+				time.Sleep(2 * time.Second)
+				before := int(o.calls.Load())
+				mustEcho(t, b.g, keys)
+				if loads := int(o.calls.Load()) - before; (loads == len(keys)) != invalidates || (loads > 0) != invalidates {
+					t.Errorf("%d of %d keys were reloaded; had a written since: %v", loads, len(keys), invalidates)
+				}
+				stopAll(a)
+			}
+		})
+	}
+}
+
 func TestSnapshotRemovalsHoldWhenClustersMerge(t *testing.T) {
 	simulate(t, func(_ *testing.T, s simulation) {
 		all, keys := s.machines(4, node.GroupConfig{}), testKeys(100)

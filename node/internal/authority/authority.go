@@ -13,8 +13,8 @@
 //
 //	authority.go  the inputs of the state machine, and what follows each of them
 //	lease.go      whether the member serves, and what calls do while it does not
-//	claim.go      a group's part in the view, and the start and the end of a write
-//	seal.go       what a member does before it seals a view
+//	claim.go      a group's part in the view
+//	seal.go       the start and the end of a write, and the seal that waits for it
 //	contacts.go   seeds, gossip, static lists, and evidence of death
 //	send.go       the messages of the state machine
 package authority
@@ -123,8 +123,8 @@ func (n *Node) Init(cfg Config) {
 	n.contacts.expectsSeeds, n.contacts.exited = cfg.HasSeeds, make(map[uint64]bool)
 }
 
-// Start starts the protocol. self has all fields but Term and Groups.
-func (n *Node) Start(process uint64, self view.Profile) {
+// Start starts the protocol. self has all fields but Term and Groups. wrote is view.Config.Wrote.
+func (n *Node) Start(process uint64, self view.Profile, wrote view.Moment) {
 	n.mu.Lock()
 	n.profile = self
 	n.profile.Term = n.cfg.Term
@@ -135,7 +135,7 @@ func (n *Node) Start(process uint64, self view.Profile) {
 	n.skew = now.UnixNano() - int64(n.clock(now))
 	n.machine = view.New(n.clock(now), view.Config{
 		Process: process, Profile: n.profile, Born: now.UnixNano(), Seeds: n.contacts.seedAddrs(self.Addr),
-		FoundDelay: n.cfg.FoundDelay,
+		FoundDelay: n.cfg.FoundDelay, Wrote: wrote,
 	})
 	n.cleanID = n.machine.Self()
 	n.mu.Unlock()
@@ -184,7 +184,7 @@ func (n *Node) tick() (isIdle bool) {
 const maxSkewChange = 20 * time.Millisecond
 
 // input calls the function do with the state machine locked, and then acts on the result. It does
-// nothing before Start, and after Stop.
+// nothing before Start, and once the member is closed.
 func (n *Node) input(do func(now view.Time)) { n.send(n.inputFor(do)) }
 
 // inputFor is like input, but returns the messages instead of sending them.

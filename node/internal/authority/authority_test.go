@@ -38,7 +38,7 @@ func inPair(t *testing.T, test func(t *testing.T, a, b *member)) {
 			m.init(t, all)
 		}
 		for i, addr := range addrs {
-			all[addr].Start(uint64(i+1)<<32, view.Profile{Name: addr, Addr: addr, Weight: 1, Zone: "\xff"})
+			all[addr].Start(uint64(i+1)<<32, view.Profile{Name: addr, Addr: addr, Weight: 1, Zone: "\xff"}, view.Moment{})
 			all[addr].SetList(addr, addrs)
 		}
 		time.Sleep(5 * term)

@@ -78,7 +78,7 @@ func (g *group) found(t *testing.T, clock *hlc.Clock) {
 		Context: t.Context(), Tasks: tasks, Clock: clock, Peers: &g.set, Term: time.Second,
 		Drop: func(_, _ *view.View) {}, Reset: func(uint64) {},
 	})
-	g.authority.Start(1, view.Profile{Name: "a", Weight: 1})
+	g.authority.Start(1, view.Profile{Name: "a", Weight: 1}, view.Moment{})
 	g.authority.AwaitCluster(t.Context())
 }
 

@@ -49,6 +49,7 @@ type history struct {
 	// These are from the snapshot, so their times are by the wall clock.
 	before         []*pb.Process // the latest first
 	forgottenUntil int64
+	wrote          view.Moment
 }
 
 // member is a pb.Member.
@@ -277,6 +278,7 @@ func (n *Node) inherit(index *pb.Index) {
 	ended := last.Self.GetUntil()
 	n.mu.Lock()
 	n.history.before, n.history.forgottenUntil = index.Processes, last.ForgottenUntil
+	n.history.wrote = view.Moment{Cluster: index.WroteIn, Clock: index.WroteBy}
 	n.mu.Unlock()
 	n.cfg.Tasks.Go(func() {
 		if task.Sleep(n.cfg.Context, n.answersFor()) { // otherwise Commit still needs them
@@ -285,6 +287,13 @@ func (n *Node) inherit(index *pb.Index) {
 			n.history.before, n.history.forgottenUntil = nil, ended
 		}
 	})
+}
+
+// LastWrite returns what the snapshot has of authority.Node.LastWrite, or the zero value.
+func (n *Node) LastWrite() view.Moment {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.history.wrote
 }
 
 // answersFor returns for how long a member answers for an earlier process.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/membership/view"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 )
@@ -59,6 +60,9 @@ func (p *putter) run(ctx context.Context) error {
 		return ctx.Err()
 	}
 	p.drops = p.node.drops.Load()
+	if !k.IsIrreplaceable {
+		p.node.cfg.Authority.NoteRestore(view.Moment{Cluster: p.index.WroteIn, Clock: p.index.Version})
+	}
 	release, err := k.Claim.HoldAnyKey(ctx)
 	if err != nil {
 		return err
@@ -218,9 +222,12 @@ func (p *putter) store(key string, e lru.Entry) (isStored, goesOn bool) {
 	put := func() {
 		isStored = !p.written.replace(hash, key, e.Version) && k.Store.KeyState.PutIfNewer(hash, key, e)
 	}
-	for v := k.Store.Members.View(); !p.node.cfg.Handoff.Accept(k.Handoff, v.Tag, put); {
-		tried := v.Tag
-		if v = k.Store.Members.View(); v.Tag == tried {
+	for {
+		tag := k.Store.Members.View().Tag
+		if p.node.cfg.Handoff.Accept(k.Handoff, tag, put) {
+			break
+		}
+		if k.Store.Members.View().Tag == tag {
 			return false, false
 		}
 	}

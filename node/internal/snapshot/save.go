@@ -212,6 +212,8 @@ func (s *Saver) commit(keepsOthers bool) (entries counts, err error) {
 		return entries, s.w.err
 	}
 	s.index.Version = n.cfg.Clock.NowWrite()
+	wrote := n.cfg.Authority.LastWrite()
+	s.index.WroteIn, s.index.WroteBy = wrote.Cluster, wrote.Clock
 	s.index.Processes = n.processes()
 	own := s.index.Processes[0]
 	s.index.Stopped = stopOf(own, own.Self.Identity, s.index.Stopped)
@@ -248,7 +250,7 @@ func (s *Saver) keepUnrestored() (entries int64) {
 func (s *Saver) keepSpills() (entries int64) {
 	own := s.index.Processes[0]
 	for _, spill := range s.node.takeSpills() {
-		index := &pb.Index{Cluster: s.index.Cluster, Version: s.index.Version, Stopped: spill.began}
+		index := &pb.Index{Cluster: s.index.Cluster, Version: s.index.Version, Stopped: spill.began, WroteIn: s.index.WroteIn}
 		setWriter(index, own, spill.identity)
 		isComplete, err := spill.end(index)
 		if err != nil {

@@ -3,7 +3,7 @@
 // excluded. One rule applies to both:
 //
 // The entries of an identity return if the write journals of all processes that have been members
-// since are at hand, except for the keys in those journals.
+// since are available, except for the keys in those journals.
 //
 //   - Each process remembers who has been in a view with it, and until when. A snapshot has that
 //     list and the process's journals, so that the member's next processes can answer for it.
@@ -24,6 +24,7 @@
 //     while a peer has another origin.
 //   - A restore does not wait for a member that had left before the stop. If that one has founded a
 //     cluster of its own meanwhile, and comes back only after the restore, the two clusters merge.
+//     That holds even if it has restarted, because its snapshot says that it has written.
 //
 // These faults prevent a restore:
 //

@@ -10,12 +10,11 @@
 package pb
 
 import (
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
-
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -34,9 +33,12 @@ type Index struct {
 	Version  uint64                 `protobuf:"fixed64,4,opt,name=version,proto3" json:"version,omitempty"` // above all that the process has seen
 	Sections []*Section             `protobuf:"bytes,5,rep,name=sections,proto3" json:"sections,omitempty"`
 	// The process that has written the file, and then those before it.
-	Processes     []*Process `protobuf:"bytes,6,rep,name=processes,proto3" json:"processes,omitempty"`
-	Kept          []*Kept    `protobuf:"bytes,7,rep,name=kept,proto3" json:"kept,omitempty"`        // other files of the directory that belong to the snapshot
-	Spilled       bool       `protobuf:"varint,9,opt,name=spilled,proto3" json:"spilled,omitempty"` // the entries were evicted, so they may not fit beside the others
+	Processes []*Process `protobuf:"bytes,6,rep,name=processes,proto3" json:"processes,omitempty"`
+	Kept      []*Kept    `protobuf:"bytes,7,rep,name=kept,proto3" json:"kept,omitempty"`        // other files of the directory that belong to the snapshot
+	Spilled   bool       `protobuf:"varint,9,opt,name=spilled,proto3" json:"spilled,omitempty"` // the entries were evicted, so they may not fit beside the others
+	// A cluster of the member has acknowledged writes, whose versions are at most wrote_by.
+	WroteIn       uint64 `protobuf:"fixed64,11,opt,name=wrote_in,json=wroteIn,proto3" json:"wrote_in,omitempty"`
+	WroteBy       uint64 `protobuf:"fixed64,12,opt,name=wrote_by,json=wroteBy,proto3" json:"wrote_by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -125,6 +127,20 @@ func (x *Index) GetSpilled() bool {
 		return x.Spilled
 	}
 	return false
+}
+
+func (x *Index) GetWroteIn() uint64 {
+	if x != nil {
+		return x.WroteIn
+	}
+	return 0
+}
+
+func (x *Index) GetWroteBy() uint64 {
+	if x != nil {
+		return x.WroteBy
+	}
+	return 0
 }
 
 // Kept is a file that is not restored yet. It has an Index of its own.
@@ -730,7 +746,7 @@ var File_snapshot_proto protoreflect.FileDescriptor
 
 const file_snapshot_proto_rawDesc = "" +
 	"\n" +
-	"\x0esnapshot.proto\x12\x11p2pcache.snapshot\"\xb0\x02\n" +
+	"\x0esnapshot.proto\x12\x11p2pcache.snapshot\"\xe6\x02\n" +
 	"\x05Index\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x12\x18\n" +
 	"\astopped\x18\x02 \x01(\x10R\astopped\x12\x14\n" +
@@ -739,7 +755,9 @@ const file_snapshot_proto_rawDesc = "" +
 	"\bsections\x18\x05 \x03(\v2\x1a.p2pcache.snapshot.SectionR\bsections\x128\n" +
 	"\tprocesses\x18\x06 \x03(\v2\x1a.p2pcache.snapshot.ProcessR\tprocesses\x12+\n" +
 	"\x04kept\x18\a \x03(\v2\x17.p2pcache.snapshot.KeptR\x04kept\x12\x18\n" +
-	"\aspilled\x18\t \x01(\bR\aspilledJ\x04\b\b\x10\tJ\x04\b\n" +
+	"\aspilled\x18\t \x01(\bR\aspilled\x12\x19\n" +
+	"\bwrote_in\x18\v \x01(\x06R\awroteIn\x12\x19\n" +
+	"\bwrote_by\x18\f \x01(\x06R\awroteByJ\x04\b\b\x10\tJ\x04\b\n" +
 	"\x10\v\"2\n" +
 	"\x04Kept\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\fR\x04name\x12\x16\n" +
