@@ -34,6 +34,7 @@ func TestNodeWithDuplicateNameOwnsNothing(t *testing.T) {
 		}
 		o := echo()
 		groups := nodetest.Group(t, []*node.Node{a, b, second}, "scores", node.GroupConfig{Load: o.load})
+		time.Sleep(time.Second) // a client of a cluster polls for its views
 		mustEcho(t, groups[2], testKeys(100))
 		if loads := groups[2].Stats().OriginLoads; loads != 0 {
 			t.Errorf("the node that owns nothing loaded %d keys", loads)

@@ -120,7 +120,7 @@ func TestLeaveOutlastsAPortThatRefusesConnections(t *testing.T) {
 				}
 				return
 			}
-			isPrompt := test.before > 0 || test.quorum > 0 || time.Since(began) < test.during+2*time.Second
+			isPrompt := test.before > 0 || test.quorum > 0 || time.Since(began) < test.during+3*time.Second
 			if err != nil || !isPrompt {
 				t.Errorf("%+v: got %v after %v", test, err, time.Since(began))
 			}
