@@ -195,14 +195,13 @@ func (b *batch) takeLeft() (left *batch) {
 // askNext gets the keys of a batch from the next owners, or here: see fetch.
 func (l *multiGet) askNext(ctx context.Context, b *batch) {
 	var next []batch
-	v, tried := cmp.Or(b.view, l.view), b.tried+1
-	if len(b.items) > 0 {
-		g := l.group
-		first := b.items[0].flight.Hash()
-		isExhausted := tried >= len(holdersToAsk(v, nil, first))
-		if !g.members.View().HasSamePlacement(v) || (isExhausted && g.awaitNextOwner(ctx, l.since, v, b.keys[0])) {
-			v, tried = g.viewForReads(ctx, l.since), 0
-		}
+	g, v, tried := l.group, cmp.Or(b.view, l.view), b.tried+1
+	exhausted := slices.IndexFunc(b.items, func(item batchItem) bool {
+		return tried >= len(holdersToAsk(v, nil, item.flight.Hash()))
+	})
+	hasMoved := !g.members.View().HasSamePlacement(v)
+	if hasMoved || (exhausted >= 0 && g.awaitNextOwner(ctx, l.since, v, b.keys[exhausted])) {
+		v, tried = g.viewForReads(ctx, l.since), 0
 	}
 	for i := range b.items {
 		owner := peers.Self

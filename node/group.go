@@ -68,6 +68,8 @@ type Group struct {
 	snapshot snapshot.Keeper
 	moved    task.Moment // when the placement last changed, or all entries were dropped
 
+	lastPurge atomic.Uint64 // the ID of the last purge of another member that was logged
+
 	lastView struct { // the last view that noteView has processed
 		mu   sync.Mutex // guards view
 		view *peers.View

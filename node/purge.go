@@ -135,9 +135,10 @@ func (l *purgeLog) logCall(ctx context.Context, g *Group, prefix string, err err
 	line.Msg(action + " complete")
 }
 
-// servePropagation applies another member's write, and logs it if it is a purge.
+// servePropagation applies another member's write, and logs it if it is a purge. That is sent again
+// if the view changes meanwhile.
 func (g *Group) servePropagation(ctx context.Context, w message.Propagation) transport.Response {
-	if w.Action == message.Purge {
+	if w.Action == message.Purge && g.lastPurge.Swap(w.Hold) != w.Hold {
 		purges := &g.node.purgeLog
 		purges.line(&purges.others, g.name).Msg("purging the group at the request of another member")
 	}

@@ -243,7 +243,6 @@ func TestShutdownOfALoneMemberLogsNoFault(t *testing.T) {
 	})
 }
 
-// The members have just joined, so they also forward each purge to each other.
 func TestPurgeIsLoggedOnceOnEachMember(t *testing.T) {
 	const purges = 100
 	simulate(t, func(t *testing.T, s simulation) {
@@ -253,7 +252,7 @@ func TestPurgeIsLoggedOnceOnEachMember(t *testing.T) {
 		for range purges {
 			mustPurge(t, groups[0])
 		}
-		time.Sleep(5 * time.Second) // for the gossip about them
+		time.Sleep(time.Second) // for the logs
 		for i := range logs {
 			message := "purging the group at the request of another member"
 			if i == 0 {

@@ -15,7 +15,8 @@ import (
 
 // In this part of a history, members join, leave and restart, and nothing fails. Such changes are
 // no troubles here, so the model judges all calls and loads like those of a cluster at rest. The
-// only exception is a load that is still running: see repeatsOvertaken.
+// exceptions are a load that is still running, and a short deadline: see repeatsOvertaken and
+// wasHurried.
 
 const (
 	gracefulSteps = 6
@@ -263,6 +264,20 @@ func (s *simulation) wasOvertaken(l *load) bool {
 		meets := !t.ends && (t.concerns(l.at.process.ip) || s.stayedLocked(t, l.ended) <= 1)
 		return t.during(l.began-s.inTerms(time.Second), l.ended) && (meets || l.elsewhere)
 	})
+}
+
+// wasHurried reports whether a load began during a graceful change, and a caller had then spent half
+// of its time. It reads through instead of waiting for the new owner: see "Fault isolation" in
+// docs/trust.md. k.mu is held.
+func (k *key) wasHurried(l *load) bool {
+	s := k.group.s
+	isLate := func(c call) bool {
+		return c.patience < patience && c.began+c.patience/2-late <= l.began && l.began <= c.began+c.patience
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	isRunning := func(t *trouble) bool { return t.during(l.began-longestPeek, l.began) }
+	return slices.ContainsFunc(k.gets, isLate) && slices.ContainsFunc(s.changes, isRunning)
 }
 
 // stayedLocked counts the members that had joined before a change, and still ran at its end, or at

@@ -21,6 +21,7 @@ type observed struct {
 	seeds     atomic.Pointer[[]string] // of its last Join
 	process   uint64
 	view      *peers.View // the last that was seen
+	served    *view.View  // the last in which it was a member
 	hasServed bool        // it has been a member of the cluster
 
 	isLone     bool          // it starts without seeds, although others run
@@ -45,7 +46,8 @@ type period struct {
 
 	losses   []loss
 	excluded []uint64 // the identities that are among the losses
-	split    excuse   // why there may be two clusters
+	maySplit excuse   // why there may be two clusters, from splitAt on
+	split    excuse   // likewise, once they were seen
 	splitAt  time.Duration
 }
 
@@ -111,10 +113,25 @@ func (s *simulation) observe() {
 		s.observeViewLocked(m)
 	}
 	for _, m := range running {
-		if p.split == none {
-			p.split, p.splitAt = s.whySplitLocked(m, running), s.now()
+		if p.split == none && p.maySplit == none {
+			p.maySplit, p.splitAt = s.whySplitLocked(m, running), s.now()
 		}
 	}
+	if p.split == none && p.maySplit != none && haveTwoClusters(running) {
+		p.split = p.maySplit
+	}
+}
+
+// haveTwoClusters reports whether two members have last served in different clusters, and apart.
+func haveTwoClusters(members []*member) bool {
+	areApart := func(m, other *member) bool {
+		a, b := m.observed.served, other.observed.served
+		return a != nil && b != nil && a.Cluster != b.Cluster &&
+			!slices.ContainsFunc(a.Members, other.is) && !slices.ContainsFunc(b.Members, m.is)
+	}
+	return slices.ContainsFunc(members, func(m *member) bool {
+		return slices.ContainsFunc(members, func(other *member) bool { return areApart(m, other) })
+	})
 }
 
 func (s *simulation) observeViewLocked(m *member) {
@@ -124,6 +141,9 @@ func (s *simulation) observeViewLocked(m *member) {
 		return
 	}
 	o.view = v
+	if v.IsMember {
+		o.served = v.Agreed.Last()
+	}
 	if v.Tag != old.Tag || v.IsOpen != old.IsOpen || v.ID != old.ID {
 		s.timeline.add(s, "    %s has %s", m.name, m.describeView())
 	}

@@ -95,27 +95,26 @@ func (r *Invalidation) isOver() bool {
 
 // removeAll pauses the writes to the keys with prefix, and then invalidates them on all members.
 //
-// A member whose hold has failed does not report its version in advance, and may have entries with a
-// higher one. So if it reports such a version, all members get the invalidation again.
+// A member whose hold has failed does not report its version in advance, and may have entries with
+// a higher one. So if it reports such a version, all members get the invalidation again. Otherwise
+// the version must stay, or a write after the first round would be removed by the second one.
 func (f *Fanout) removeAll(ctx context.Context, prefix string) error {
 	r := message.Propagation{Action: message.RemovePrefix, Key: prefix, Hold: f.Store.Clock.NowWrite()}
 	if prefix == "" {
 		r.Action = message.Purge
 	}
-	isSure := f.hold(ctx, f.view(), prefix, r.Hold)
+	mayBeAhead := f.hold(ctx, f.view(), prefix, r.Hold)
 	r.Version = f.Store.Clock.NowWrite()
 	for pause := firstPause; ; pause = min(2*pause, longestPause) {
 		v := f.view() // the first round waits for no open view, because it ends the holds
 		r.View = v.Tag
-		newest, err := f.sendToAll(ctx, v, r, isSure)
+		newest, err := f.sendToAll(ctx, v, r, mayBeAhead)
 		switch {
 		case err == nil && newest == 0:
 			return nil
 		case err == nil:
 			r.Version = max(r.Version, newest)
-			for _, p := range v.Others {
-				isSure[p.ID] = true
-			}
+			mayBeAhead = func(*peers.Peer) bool { return false }
 		case !task.Sleep(ctx, pause):
 			return err
 		}
@@ -126,8 +125,10 @@ func (f *Fanout) removeAll(ctx context.Context, prefix string) error {
 }
 
 // sendToAll sends an invalidation to all members of a view. It returns the highest version in the
-// replies of those for which isSure is not true, or 0.
-func (f *Fanout) sendToAll(ctx context.Context, v *peers.View, r message.Propagation, isSure map[uint64]bool) (uint64, error) {
+// replies of those for which mayBeAhead is true, or 0.
+func (f *Fanout) sendToAll(
+	ctx context.Context, v *peers.View, r message.Propagation, mayBeAhead func(*peers.Peer) bool,
+) (uint64, error) {
 	versions, errs := make([]uint64, len(v.Others)+1), make([]error, len(v.Others)+1)
 	_, errs[len(v.Others)] = f.applyRemoveAll(ctx, &r)
 	if f.view().Tag != v.Tag || !f.isReady(v) {
@@ -140,7 +141,7 @@ func (f *Fanout) sendToAll(ctx context.Context, v *peers.View, r message.Propaga
 		if err = cmp.Or(err, ack.Err); err != nil && !errors.Is(err, message.ErrNoGroup) {
 			errs[i] = &message.UnreachableError{Members: []string{p.Name}, Err: err}
 		}
-		if !isSure[p.ID] {
+		if mayBeAhead(p) {
 			versions[i] = ack.Version
 		}
 	})
@@ -185,9 +186,14 @@ func (f *Fanout) ServeHold(m message.Hold) message.Ack {
 // holdPatience limits the wait for a member's hold, so that those of the others do not expire.
 const holdPatience = keystate.MaxHold * 2 / 5
 
-// hold asks all members to pause writes to the keys with prefix, and returns the identities of those
-// that did. This member's clock advances past the version in each reply.
-func (f *Fanout) hold(ctx context.Context, v *peers.View, prefix string, id uint64) map[uint64]bool {
+// hold asks all members to pause writes to the keys with prefix. This member's clock advances past
+// the version in each reply. The result reports whether a member may have older entries with higher
+// versions.
+//
+// A later joiner has none if this node is a member, because it acts only after this node's seal.
+func (f *Fanout) hold(
+	ctx context.Context, v *peers.View, prefix string, id uint64,
+) (mayBeAhead func(*peers.Peer) bool) {
 	f.Store.KeyState.Holds.Add("", prefix, id)
 	ctx, cancel := context.WithTimeout(ctx, holdPatience)
 	defer cancel()
@@ -200,5 +206,8 @@ func (f *Fanout) hold(ctx context.Context, v *peers.View, prefix string, id uint
 	for i, p := range v.Others {
 		holding[p.ID] = holds[i]
 	}
-	return holding
+	return func(p *peers.Peer) bool {
+		holds, wasAsked := holding[p.ID]
+		return !holds && (wasAsked || !v.IsMember)
+	}
 }
