@@ -32,7 +32,8 @@ var ErrClosed = errors.New("membership: closed")
 //   - announceLoop asks the other members to acknowledge this one: see joinack.go. ackLoop
 //     acknowledges others, and forwardLoop passes both on for members whose link is cut.
 //   - rejoinLoop contacts seeds and failed members.
-//   - With Config.OnSeeds, a lookupLoop lists the addresses of each seed, and seedsLoop reports them.
+//   - With Config.OnSeeds, a lookupLoop lists the addresses of each seed, and seedsLoop reports
+//     them.
 //   - With Config.Connect, reachLoop asks others to connect to this member, and puts it on the ring
 //     or takes it off: see Reach. connectLoop connects to others on request. ownAddrLoop finds out
 //     whether the advertised gossip address leads to this member.

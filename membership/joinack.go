@@ -18,8 +18,8 @@ type standing struct {
 	round   uint64 // the number of the current round of acknowledgements
 	isKnown bool   // another member knows this one
 
-	// isSettled is set once all members asked have acknowledged this one, or if there are no others.
-	// Members that do not answer within maxUnackedTime are skipped.
+	// isSettled is set once all members asked have acknowledged this one, or if there are no
+	// others. Members that do not answer within maxUnackedTime are skipped.
 	isSettled bool
 }
 

@@ -151,6 +151,19 @@ func TestSeedsFollowMembersAndDNS(t *testing.T) {
 	w.await("1=self 3 dropped:2")
 }
 
+func TestMalformedSRVRecordDropsNoSeed(t *testing.T) {
+	t.Parallel()
+	publishHosts(t, "malformed.test")
+	self, other := net.SRV{Target: "h1.malformed.test.", Port: 7946}, net.SRV{Target: "h2.malformed.test.", Port: 7946}
+	publish(t, "malformed.test", dnsName{srv: []net.SRV{self, other}})
+	w := watchSeeds(t, memberAt(simnet.New(simnet.Config{}), "10.0.0.1:7946"))
+	_ = w.Join(deadline(t), "dnssrv+malformed.test") // nobody else runs
+	w.await("1=self 2")
+	other.Target = "h!.malformed.test."
+	publish(t, "malformed.test", dnsName{srv: []net.SRV{self, other}})
+	w.await("1=self")
+}
+
 func TestSeedsAtAddressesThatNobodyAdvertises(t *testing.T) {
 	t.Parallel()
 	network := simnet.New(simnet.Config{})

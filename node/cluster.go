@@ -179,7 +179,8 @@ func memberAt(peer string, tls bool) (membership.Member, error) {
 // SetMinMembers changes [Config.MinMembers] on this node, which keeps its entries. Call it on each
 // member; they may differ meanwhile.
 //
-// It fails for a count that [New] would refuse, and with [ErrClosed]. It is safe for concurrent use.
+// It fails for a count that [New] would refuse, and with [ErrClosed]. It is safe for concurrent
+// use.
 func (n *Node) SetMinMembers(count int) error {
 	cfg := n.cfg
 	cfg.MinMembers = count
@@ -293,9 +294,9 @@ func (n *Node) Lost() []LostMember {
 	return lost
 }
 
-// ForgetLost tells this node that a member is dead for good, and reports whether [Node.Lost] listed
-// it. The member is no longer listed, and snapshot restores do not wait for it. If this node lacks a
-// majority, it stops waiting for that member too, and tells the others.
+// ForgetLost tells this node that a member will not return, and reports whether [Node.Lost] listed
+// it. The member is no longer listed, and snapshot restores do not wait for it. If this node lacks
+// a majority, it stops waiting for that member too, and tells the others.
 //
 // Make sure that the member does not run. Otherwise both may serve, and reads may be stale.
 func (n *Node) ForgetLost(name string) bool {

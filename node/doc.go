@@ -1,12 +1,12 @@
 // Package node is a distributed read-through cache that runs inside your Go processes, with no
 // cache server and no external coordinator.
 //
-// The processes, called members, discover each other by SWIM gossip. A majority agrees on each change
-// of members, and consistent hashing gives each key one owner. On a miss, the owner loads the key
-// from the origin, such as a database. Concurrent callers on all members share that load
+// The processes, called members, discover each other by SWIM gossip. A majority agrees on each
+// change of members, and consistent hashing gives each key one owner. On a miss, the owner loads
+// the key from the origin, such as a database. Concurrent callers on all members share that load
 // (singleflight), which prevents cache stampedes. Other members keep the keys that they read in a
-// coherent near cache: most reads never leave the process, and a write revokes the near-cache copies
-// before it returns.
+// coherent near cache: most reads never leave the process, and a write revokes the near-cache
+// copies before it returns.
 //
 // # The names that a program needs
 //
@@ -59,8 +59,8 @@
 //	})
 //
 // Groups with the same name on different members form one cache. Until most seeds are up, the node
-// reads through and keeps trying in the background. Call [Node.Ready] in your readiness probe. [New]
-// and [Node.Join] are the two steps of [Start].
+// reads through and keeps trying in the background. Call [Node.Ready] in your readiness probe.
+// [New] and [Node.Join] are the two steps of [Start].
 //
 // The zero [Config] is a standalone node that opens no port. Where gossip is blocked,
 // [Node.SetPeers] sets a static member list. A process can also use the cache without being a

@@ -42,8 +42,9 @@ var (
 	ErrTooLarge = origin.ErrTooLarge
 
 	// ErrNoQuorum means that a member is not in contact with a majority of its cluster or with
-	// [Config.MinMembers] members, or knows a member with another wire version. Writes fail with it,
-	// and so do Gets in a group without an origin. It is always wrapped in an [*UnreachableError].
+	// [Config.MinMembers] members, or knows a member with another wire version. Writes fail with
+	// it, and so do Gets in a group without an origin. It is always wrapped in an
+	// [*UnreachableError].
 	ErrNoQuorum = message.ErrNoQuorum
 )
 

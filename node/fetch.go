@@ -15,6 +15,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
 	"github.com/p2pcache/p2pcache/transport"
 )
@@ -158,15 +159,18 @@ func (g *Group) awaitNextOwner(ctx context.Context, since time.Time, v *peers.Vi
 	}
 	ctx, cancel := g.loads.Patience(ctx, since)
 	defer cancel()
-	wasFailing := owner.FailingFor() > 0
 	for began := time.Now(); ctx.Err() == nil; {
 		changed := auth.Changes()
 		switch {
 		case !auth.AwaitCluster(ctx):
 			return false
-		case !g.members.View().HasSamePlacement(v), wasFailing && owner.FailingFor() == 0:
+		case !g.members.View().HasSamePlacement(v):
 			return true
-		case owner.FailingFor() > excludedWithin*auth.Term(), !wasFailing && time.Since(began) > auth.Term()/4:
+		case owner.HasRecoveredSince(since):
+			return task.Sleep(ctx, nextOwnerPoll) // in case it keeps declining
+		case owner.FailingFor() > excludedWithin*auth.Term():
+			return false
+		case owner.FailingFor() == 0 && time.Since(began) > auth.Term()/4:
 			return false
 		}
 		select {

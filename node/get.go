@@ -320,8 +320,8 @@ func (g *Group) suspendLoader(ctx context.Context) *origin.Call {
 	return origin.CallOf(ctx).Suspend()
 }
 
-// checkMiss returns the error for a Get whose load or fetch has failed with err. Without an origin and
-// without replicas, a key whose owner cannot be asked counts as absent.
+// checkMiss returns the error for a Get whose load or fetch has failed with err. Without an origin
+// and without replicas, a key whose owner cannot be asked counts as absent.
 func (g *Group) checkMiss(a *keystate.Answer, err error) error {
 	if err == nil || g.cfg.Load != nil {
 		return err

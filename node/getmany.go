@@ -172,8 +172,9 @@ func (l *multiGet) run(ctx context.Context) {
 	l.awaitOthers(ctx, again)
 }
 
-// viewForReads returns the view by which a call, which began at the time since, divides many keys. It
-// waits while that is about to be cleared. If this node is in no cluster, the view gives it all keys.
+// viewForReads returns the view by which a call, which began at the time since, divides many keys.
+// It waits while that is about to be cleared. If this node is in no cluster, the view gives it all
+// keys.
 func (g *Group) viewForReads(ctx context.Context, since time.Time) *peers.View {
 	v := g.members.View()
 	if v.IsMember && (!v.IsListed() || v.HasUnclearedPlacements()) {

@@ -166,8 +166,8 @@ func (n *Node) resign(ctx context.Context) {
 	}
 }
 
-// leaveView returns this node's near-cache leases, and gives up its vote. It leaves half of ctx's time
-// for the steps that follow.
+// leaveView returns this node's near-cache leases, and gives up its vote. It leaves half of ctx's
+// time for the steps that follow.
 func (n *Node) leaveView(ctx context.Context) {
 	ctx, cancel := withoutShare(ctx, 2)
 	defer cancel()

@@ -198,7 +198,7 @@ func (n *Node) quorumProblem() Problem {
 	p := Problem{Kind: ProblemNoQuorum, Critical: true, Message: "no quorum, so writes fail and nothing is cached: " + n.authority.Err().Error()}
 	switch {
 	case len(s.WaitingFor) > 0:
-		p.Remedy = "restart those members, or repair the network to them; if they are gone for good, " +
+		p.Remedy = "restart those members, or repair the network to them; if they will not return, " +
 			"run p2pcache members forget NAME for each, or call Node.ForgetLost"
 	case s.MinMembers > 1:
 		p.Remedy = "start the missing members, or repair the network between them; if the cluster was scaled down, lower " +

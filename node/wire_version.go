@@ -11,8 +11,8 @@ import (
 )
 
 // Members with different wire versions cannot agree on a view. So while this node knows such a
-// member, its authority is suspended: it caches nothing, reads through to the origin and fails writes.
-// It stays ready.
+// member, its authority is suspended: it caches nothing, reads through to the origin and fails
+// writes. It stays ready.
 //
 // The other member may have been asked to invalidate any key, so entries with an origin are
 // dropped. Those without one are only hidden: they are the only copies, and a failed write of the

@@ -25,7 +25,7 @@ func (s *session) printLost(lost []pages.LostMember) error {
 	return s.printExtraTable("LOST\tHTTP\tAT\tAGO\tREASON", rows)
 }
 
-const forgetHelp = `Declare that a lost member is dead for good, on all members. They no longer list it as lost. If it rejoins and fails again, it is
+const forgetHelp = `Declare that a lost member will not return, on all members. They no longer list it as lost. If it rejoins and fails again, it is
 listed again.
 
 Members without a majority also stop waiting for NAME. Once all missing members are forgotten, the survivors form a cluster again,

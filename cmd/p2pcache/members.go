@@ -26,7 +26,7 @@ The members' current problems follow, each with its remedy: a failed join or rel
 origin, a lagging database and more. They do not change the exit code.
 
 Standard error shows the view, which is the numbered list of members that a majority has agreed on. If the member has no majority,
-the line names the members that it waits for. If those are gone for good, see "p2pcache members forget --help".
+the line names the members that it waits for. If those will not return, see "p2pcache members forget --help".
 
 The next line reports whether it is safe to stop the next member. It is safe if all members respond, agree on the ring, and have
 every entry on its owner and all its replicas, and none is the only relay of a cut link. Groups with replicas then also survive a

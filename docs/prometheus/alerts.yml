@@ -246,7 +246,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} has no quorum'
-          description: It sends every Get to the origin and rejects writes. Run p2pcache members against it to see whom it waits for. Restart those members, or repair the network. If they are dead for good, run p2pcache members forget NAME.
+          description: It sends every Get to the origin and rejects writes. Run p2pcache members against it to see whom it waits for. Restart those members, or repair the network. If they will not return, run p2pcache members forget NAME.
 
       - alert: P2pcacheCertificateExpiring
         # The member scales the notice to the lifetime, so short-lived certificates raise nothing while they are renewed.

@@ -166,7 +166,7 @@ tests:
           - exp_labels: {severity: critical, job: p2pcache, instance: a}
             exp_annotations:
               summary: a has no quorum
-              description: It sends every Get to the origin and rejects writes. Run p2pcache members against it to see whom it waits for. Restart those members, or repair the network. If they are dead for good, run p2pcache members forget NAME.
+              description: It sends every Get to the origin and rejects writes. Run p2pcache members against it to see whom it waits for. Restart those members, or repair the network. If they will not return, run p2pcache members forget NAME.
   - interval: 1m
     name: a certificate expires and the scrape fails, while another is renewed
     input_series:

@@ -121,7 +121,7 @@ type View struct {
 	HadLease bool // it has done so at some time
 	IsOpen   bool // no member acts on an earlier view
 
-	// WaitingFor has the members of the node's last view that neither answer nor are known to be dead.
-	// It is empty while the node has a lease.
+	// WaitingFor has the members of the node's last view that neither answer nor are known to be
+	// dead. It is empty while the node has a lease.
 	WaitingFor []string
 }

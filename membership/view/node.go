@@ -259,7 +259,7 @@ func (n *Node) install(v *View, isLast bool) {
 	}
 }
 
-// renew gives up this identity for good, with its votes and its lease, and begins a provisional
+// renew gives up this identity, with its votes and its lease, and begins a provisional
 // cluster.
 func (n *Node) renew() {
 	if n.Wrote {

@@ -19,7 +19,8 @@ type httpPeer struct {
 	token     string // for clients of the peer; if empty, none is sent
 	transport func(context.Context) http.RoundTripper
 
-	// asksForProtobuf is for a pool with a secret, whose nodes would otherwise reply with raw bytes.
+	// asksForProtobuf is for a pool with a secret, whose nodes would otherwise reply with raw
+	// bytes.
 	asksForProtobuf bool
 }
 

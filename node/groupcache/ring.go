@@ -23,7 +23,8 @@ type peerRing struct {
 	hosts  []string               // of the URLs
 	nodes  bool                   // every URL can be that of a node
 
-	// isInView is set if all were members of the node's view up to a second ago. It only saves work.
+	// isInView is set if all were members of the node's view up to a second ago. It only saves
+	// work.
 	isInView atomic.Bool
 }
 

@@ -35,6 +35,27 @@ func awaitValue(t *testing.T, g *node.Group, key string) {
 	})
 }
 
+// The Get finds the owner's circuit breaker open, and its probe closes that while it asks the replica.
+func TestGetAsksAnOwnerThatHasJustRecovered(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes, stoppers := s.startStoppable(3)
+		g := nodetest.Group(t, nodes, "scores", twoReplicas)[1]
+		keys := slices.DeleteFunc(ownedBy(nodes[2], "scores", 20), func(key string) bool {
+			return nodes[1].Owners("scores", key, 2)[1] == nodes[1].Self()
+		})
+		stoppers[2].stop()
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+		defer cancel()
+		_, _ = g.Get(ctx, keys[0])
+		stoppers[2].resume()
+		time.Sleep(3 * time.Second)
+		s.delayRequestsTo(nodes[0], 20*time.Millisecond)
+		if _, err := g.Get(t.Context(), keys[1]); !errors.Is(err, node.ErrNotFound) {
+			t.Errorf("Get: %v, want ErrNotFound", err)
+		}
+	})
+}
+
 func TestGetReportsNoFalseMissWhileMajorityStalls(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, stoppers := s.startStoppable(3)

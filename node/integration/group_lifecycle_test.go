@@ -161,7 +161,8 @@ func TestClosedGroupRevivesNoValueOfAnExcludedMember(t *testing.T) {
 	}
 }
 
-// Unwritten values return unless a journal has overflowed, or its member has left. Written ones never do.
+// Unwritten values return unless a journal has overflowed, or its member has left. Written ones
+// never do.
 func TestExcludedMemberGetsBackOnlyUnwrittenKeys(t *testing.T) {
 	for name, c := range testenv.Only(map[string]struct {
 		replaced     bool

@@ -3,8 +3,11 @@ package integration_test
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"net"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -16,6 +19,7 @@ import (
 	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/internal/inspect"
+	"github.com/p2pcache/p2pcache/node/internal/snapshot"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
@@ -64,6 +68,14 @@ func (c *replicated) add(name string) {
 		_ = n.Join(c.t.Context(), c.nodes[0].Self().GossipAddr) // it goes on trying
 	}
 	c.nodes, c.breakers[n] = append(c.nodes, n), l
+}
+
+func (c *replicated) savedBytes(name string) int {
+	file, err := os.Stat(filepath.Join(c.dirs[name], snapshot.FileName))
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	return int(file.Size())
 }
 
 // crash ends a member without a word, and returns its name.
@@ -148,7 +160,8 @@ func (c breakingConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// missWrites has a member miss the first requests of some writes, for too short a time to be excluded.
+// missWrites has a member miss the first requests of some writes, for too short a time to be
+// excluded.
 func (c *replicated) missWrites(i int) {
 	other := (i + 1) % len(c.nodes)
 	l := c.breakers[c.nodes[i]]
@@ -229,16 +242,19 @@ func TestReplicasReturnToAMemberThatHasLostItsSnapshot(t *testing.T) {
 		for range 3 {
 			c.crash(0)
 		}
-		delete(c.dirs, "m2")
-		for i := range 3 {
-			c.add(fmt.Sprint("m", i))
+		// If one member has begun to leave after the others, it alone has saved the entries.
+		names := slices.SortedFunc(maps.Keys(c.dirs), func(a, b string) int { return c.savedBytes(b) - c.savedBytes(a) })
+		lost := names[2]
+		delete(c.dirs, lost)
+		for _, name := range names {
+			c.add(name)
 		}
 		time.Sleep(5 * time.Second)
-		if got := c.nodes[0].Stats().Incomplete; !strings.Contains(got, "waiting for m2: ") {
-			t.Errorf("while the snapshot waits, m0 says %q", got)
+		if got := c.nodes[0].Stats().Incomplete; !strings.Contains(got, "waiting for "+lost+": ") {
+			t.Errorf("while the snapshot waits, %s says %q", names[0], got)
 		}
 		for _, n := range c.nodes {
-			n.RestoreWithout("m2")
+			n.RestoreWithout(lost)
 		}
 		c.awaitComplete("the restore")
 	})

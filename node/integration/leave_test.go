@@ -155,7 +155,8 @@ func TestLeaveOutlastsAFailureOfAllPorts(t *testing.T) {
 	})
 }
 
-// The entries for a newcomer wait at their previous owner, which cannot connect. The newcomer leaves.
+// The entries for a newcomer wait at their previous owner, which cannot connect. The newcomer
+// leaves.
 func TestPendingHandoffsOutliveTheirReceiver(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		var isClosed atomic.Bool

@@ -99,6 +99,20 @@ func TestParkedEntriesReturnUnlessTheyWereWritten(t *testing.T) {
 	})
 }
 
+// Its tombstones have higher versions than the winner's values, and it owns some of those keys.
+func TestMergeLoserTakesTheWinnersValues(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		all, keys := s.onHosts(2, node.GroupConfig{}), testKeys(30)
+		loser := &machine{s: s, name: "m2", dir: t.TempDir()}
+		loser.startOnHost(2, func(cfg *node.Config) { machineOf(cfg).ClockError = time.Hour })
+		loser.remove(keys)
+		all[0].fill(keys)
+		loser.join(all[0])
+		time.Sleep(returnedWithin)
+		loser.wantFound(keys, len(keys))
+	})
+}
+
 // The removal is applied before the exclusion, and acknowledged after it.
 func TestParkedReplicaDoesNotUndoARemovalThatWaitedForIt(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {

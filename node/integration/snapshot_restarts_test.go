@@ -38,8 +38,8 @@ func (m *machine) wantFiles(want int) {
 	}
 }
 
-// a restores all values alone, and saves them again. The processes of b and c that have removed some
-// have ended before that.
+// a restores all values alone, and saves them again. The processes of b and c that have removed
+// some have ended before that.
 func TestSnapshotRemovalsMadeApartHoldAfterRejoin(t *testing.T) {
 	testenv.Long(t)
 	simulate(t, func(_ *testing.T, s simulation) {
@@ -130,8 +130,8 @@ func TestSnapshotRemovalsHoldWhenClustersMerge(t *testing.T) {
 	})
 }
 
-// The member that has restored the entries alone loses the merge. The winner has removed them before
-// that process started, and has forgotten which.
+// The member that has restored the entries alone loses the merge. The winner has removed them
+// before that process started, and has forgotten which.
 func TestSnapshotDropsOlderValuesOnJournalOverflow(t *testing.T) {
 	simulate(t, func(_ *testing.T, s simulation) {
 		all, keys := s.machines(2, node.GroupConfig{MaxBytes: 1 << 20}), testKeys(5000)

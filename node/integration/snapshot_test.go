@@ -89,8 +89,8 @@ func stopAll(all ...*machine) {
 	time.Sleep(time.Second)
 }
 
-// stopApart is like stopAll, but each machine saves its own entries. In stopAll, one may get those of
-// another before it leaves itself.
+// stopApart is like stopAll, but each machine saves its own entries. In stopAll, one may get those
+// of another before it leaves itself.
 func stopApart(all ...*machine) {
 	network := all[0].s.net
 	network.Cut(func(_, _ netip.Addr) bool { return true })

@@ -13,8 +13,8 @@ import (
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
-// crossing is a write of a key that has just moved. Its former owner has loaded a value whose version
-// is a minute in the future, because its clock is ahead.
+// crossing is a write of a key that has just moved. Its former owner has loaded a value whose
+// version is a minute in the future, because its clock is ahead.
 type crossing struct {
 	set      bool // true: a Set; false: a Remove
 	replicas int

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -36,6 +37,42 @@ func TestRemovePrefixTakesEffectEverywhere(t *testing.T) {
 		if got := load(); got != want {
 			t.Errorf("after the removal of %q, %d keys were loaded again, want %d", prefix, got, want)
 		}
+	}
+}
+
+// A join makes the initiator send the invalidation again, in the next view.
+func TestRemovePrefixTakesEffectOnceDuringAJoin(t *testing.T) {
+	for _, after := range []time.Duration{1, 150} {
+		simulate(t, func(t *testing.T, s simulation) {
+			nodes, joiner := s.start(3), s.node("joiner")
+			newGroup(t, joiner, "sessions", node.GroupConfig{})
+			g := nodetest.Group(t, nodes, "sessions", node.GroupConfig{})[0]
+			keys := ownedBy(nodes[0], "sessions", 20)
+			mustSetAll(t, g, keys, "old")
+			s.delayRequestsTo(nodes[2], 300*time.Millisecond)
+			var calls sync.WaitGroup
+			calls.Go(func() {
+				time.Sleep(after * time.Millisecond)
+				_ = joiner.Join(t.Context(), nodes[0].Self().GossipAddr) // the slow member may be late
+			})
+			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+			defer cancel()
+			for _, key := range keys {
+				calls.Go(func() {
+					for _, err := g.Get(ctx, key); err == nil && ctx.Err() == nil; _, err = g.Get(ctx, key) {
+						time.Sleep(time.Millisecond)
+					}
+					if err := g.Set(ctx, key, node.Value{Data: []byte("new")}); err != nil {
+						t.Error(err)
+					}
+				})
+			}
+			if err := g.RemovePrefix(ctx, "key:"); err != nil {
+				t.Error(err)
+			}
+			calls.Wait()
+			mustGetAll(t, g, keys, "new")
+		})
 	}
 }
 

@@ -129,8 +129,8 @@ func (c ownEntries[K, V]) RemoveExpired() { c.decoded.removeExpired() }
 func (c ownEntries[K, V]) Trim()          { c.decoded.trim() }
 func (c ownEntries[K, V]) Close()         { c.decoded.close() }
 
-// keepOwn keeps the entry of a load. Outside a cluster, its stamps are never current, while those of
-// the entry that it would replace may be again.
+// keepOwn keeps the entry of a load. Outside a cluster, its stamps are never current, while those
+// of the entry that it would replace may be again.
 func (c *Cache[K, V]) keepOwn(key K, e *entry[V]) {
 	if e.isUnsendable {
 		e = e.reminder()

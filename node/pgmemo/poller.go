@@ -229,7 +229,8 @@ func (p *poller) syncInstances(ctx context.Context, listing leases.Listing) erro
 	}
 }
 
-// syncOnlyInstances is the part of a syncPoll that needs no quorum. An empty cursor reads no changes.
+// syncOnlyInstances is the part of a syncPoll that needs no quorum. An empty cursor reads no
+// changes.
 func (p *poller) syncOnlyInstances(ctx context.Context) error {
 	n, err := p.query(ctx, cursor{}, syncPoll)
 	if err != nil {

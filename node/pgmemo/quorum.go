@@ -13,9 +13,9 @@ import (
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
 )
 
-// A member without a quorum serves no value of package memo, and can invalidate none. So it does not
-// poll: its invalidations would pile up, and become a purge. Its cursor stays where it is. With a
-// quorum again, it continues from there, or from the shared cursor if other members have followed
+// A member without a quorum serves no value of package memo, and can invalidate none. So it does
+// not poll: its invalidations would pile up, and become a purge. Its cursor stays where it is. With
+// a quorum again, it continues from there, or from the shared cursor if other members have followed
 // meanwhile. Package sqlcache serves hits without a quorum, so a Sync still covers those.
 
 // errNoQuorum is about this member. If only the owner of a tag lacks a quorum, polls are retried.

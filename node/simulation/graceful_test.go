@@ -266,13 +266,13 @@ func (s *simulation) wasOvertaken(l *load) bool {
 	})
 }
 
-// wasHurried reports whether a load began during a graceful change, and a caller had then spent half
-// of its time. It reads through instead of waiting for the new owner: see "Fault isolation" in
+// wasHurried reports whether a load began during a graceful change, and a caller had then spent
+// half of its time. It reads through instead of waiting for the new owner: see "Fault isolation" in
 // docs/trust.md. k.mu is held.
 func (k *key) wasHurried(l *load) bool {
 	s := k.group.s
 	isLate := func(c call) bool {
-		return c.patience < patience && c.began+c.patience/2-late <= l.began && l.began <= c.began+c.patience
+		return c.patience < patience && c.began+c.patience/2-late <= l.began && l.began <= c.ended+longestPeek
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

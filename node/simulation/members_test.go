@@ -319,6 +319,7 @@ func (s *simulation) join(m *member) {
 		seeds = []string{m.gossipAddr()}
 	}
 	m.observed.seeds.Store(&seeds)
+	s.observe() // with these, it may found a cluster at once
 	ctx, cancel := context.WithTimeout(s.t.Context(), 5*time.Second)
 	defer cancel()
 	var taken *node.NameTakenError

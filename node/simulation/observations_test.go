@@ -154,11 +154,12 @@ func (s *simulation) observeViewLocked(m *member) {
 	switch {
 	case !old.IsMember:
 	case old.ID != v.ID && (!o.isLone || len(old.Others) > 0):
-		s.noteExclusionLocked(old.ID, o.process)
+		s.noteExclusionLocked(old.ID, o.process, false)
 	case old.ID == v.ID:
+		isFenced := slices.ContainsFunc(v.Agreed, func(v *view.View) bool { return v.Number > old.Number && v.Fence > 0 })
 		for _, other := range old.Others {
 			if !v.Has(other) {
-				s.noteExclusionLocked(other.ID, other.Process)
+				s.noteExclusionLocked(other.ID, other.Process, isFenced)
 			}
 		}
 	}
@@ -181,12 +182,16 @@ func (s *simulation) observeLoneLocked(m *member, old, v *peers.View) {
 
 func (m *member) is(listed view.Member) bool { return listed.ID.Process == m.observed.process }
 
-// noteExclusionLocked notes that an identity is no longer a member. That needs a fault.
-func (s *simulation) noteExclusionLocked(id, process uint64) {
+// noteExclusionLocked notes that an identity is no longer a member. That needs a fault. A member
+// that is stopping counts only if it still runs, and the view has a fence.
+func (s *simulation) noteExclusionLocked(id, process uint64, isFenced bool) {
 	p, now := s.period(), s.now()
 	i := slices.IndexFunc(s.members, func(m *member) bool { return m.observed.process == process })
 	isNoted := func(p *period) bool { return slices.Contains(p.excluded, id) }
-	if i < 0 || s.members[i].ending.Load() || slices.ContainsFunc(s.periods, isNoted) {
+	if i < 0 || slices.ContainsFunc(s.periods, isNoted) {
+		return
+	}
+	if m := s.members[i]; m.ending.Load() && (!isFenced || m.process.isDead()) {
 		return
 	}
 	p.excluded, p.losses = append(p.excluded, id), append(p.losses, loss{now, s.members[i], allGroups, s.inTerms(2 * time.Second)})

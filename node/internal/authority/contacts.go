@@ -56,8 +56,8 @@ func (c *contacts) isUnresolved() bool {
 	return slices.ContainsFunc(c.seeds.All, isUnknown) && !slices.ContainsFunc(c.seeds.All, isSelf)
 }
 
-// UnresolvedUntil returns the last time at which a seed did not resolve while this member was no seed
-// itself, or the zero time.
+// UnresolvedUntil returns the last time at which a seed did not resolve while this member was no
+// seed itself, or the zero time.
 func (n *Node) UnresolvedUntil() time.Time {
 	n.mu.Lock()
 	defer n.mu.Unlock()

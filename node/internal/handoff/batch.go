@@ -134,8 +134,8 @@ func (rs *routes) clear() {
 	*rs = (*rs)[:0]
 }
 
-// sendRoutes sends all members their offers at the same time, in the view with a tag, and returns the
-// result of each.
+// sendRoutes sends all members their offers at the same time, in the view with a tag, and returns
+// the result of each.
 func (rb *Rebalancer) sendRoutes(ctx context.Context, tag uint64, rs routes) iter.Seq2[sent, sendResult] {
 	task.Each(len(rs), func(i int) { rb.Clocks.KnowClock(ctx, rs[i].to, rb.Store.Name) })
 	now := time.Now()
@@ -200,8 +200,9 @@ const (
 	longestPause = 250 * time.Millisecond
 )
 
-// deliver sends each entry of a batch to its receivers, until they have answered, and sets its result
-// to the worst of theirs. It returns false if ctx ends first, or the placement is no longer that of v.
+// deliver sends each entry of a batch to its receivers, until they have answered, and sets its
+// result to the worst of theirs. It returns false if ctx ends first, or the placement is no longer
+// that of v.
 func (rb *Rebalancer) deliver(ctx context.Context, b *batch, v *peers.View, receiversOf func(hash uint64) []*peers.Peer) bool {
 	var waiting []sent
 	for i := range b.offers {

@@ -29,9 +29,9 @@ type Source struct {
 	Entries, Bytes int64
 }
 
-// Distribute sends each entry of a source to all other holders of its key, and drops it if this node
-// is none of them. This node must be restoring: see authority.Claim.HoldAnyKey. Distribute returns
-// false if ctx ends, or the node loses its identity or stops, before the source ends.
+// Distribute sends each entry of a source to all other holders of its key, and drops it if this
+// node is none of them. This node must be restoring: see authority.Claim.HoldAnyKey. Distribute
+// returns false if ctx ends, or the node loses its identity or stops, before the source ends.
 func (m *Manager) Distribute(ctx context.Context, rb *Rebalancer, source Source) bool {
 	bytes := max(m.heldBytes(), float64(source.Bytes+source.Entries*entryCost))
 	d := &distribution{manager: m, rebalancer: rb, id: m.cfg.Authority.ID(), rate: newRate(rateFor(bytes, shareTime))}

@@ -141,8 +141,8 @@ func (m *Manager) run(ctx context.Context) {
 	}
 }
 
-// move hands over and drops what this node does not hold in a view. It returns false if the view has
-// changed, and the work is not done.
+// move hands over and drops what this node does not hold in a view. It returns false if the view
+// has changed, and the work is not done.
 func (m *Manager) move(ctx context.Context, open *peers.View) (isDone bool) {
 	m.AwaitAccepted()
 	var transfers []*transfer

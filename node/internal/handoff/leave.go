@@ -30,9 +30,9 @@ func (m *Manager) BeginLeave(end time.Time) {
 	})
 }
 
-// Leave waits until this node has handed over its entries, or cannot. Those that no member has taken
-// stay in the store. saves says that a snapshot takes them. Leave fails if ctx ends, or if entries
-// without an origin are lost although members stay.
+// Leave waits until this node has handed over its entries, or cannot. Those that no member has
+// taken stay in the store. saves says that a snapshot takes them. Leave fails if ctx ends, or if
+// entries without an origin are lost although members stay.
 func (m *Manager) Leave(ctx context.Context, saves bool) error {
 	logged := make(chan struct{})
 	defer close(logged)
@@ -53,8 +53,8 @@ func (m *Manager) hasIrreplaceable() bool {
 	})
 }
 
-// OwesReplicas reports whether Leave has left entries unsent that other members hold too. Those rely
-// on this node to send them, and do so themselves only if it is excluded.
+// OwesReplicas reports whether Leave has left entries unsent that other members hold too. Those
+// rely on this node to send them, and do so themselves only if it is excluded.
 func (m *Manager) OwesReplicas() bool {
 	owes := func(rb *Rebalancer) bool {
 		v := rb.Store.Members.View()

@@ -19,9 +19,9 @@ type Loose struct {
 	Loaded time.Time // when Entry.TTL began
 }
 
-// HandOverLoose gives entries to the owners of their keys, and follows changes of the view. It passes
-// those to keep that this member owns, which reports whether the view was still current. The rest is
-// lost if ctx ends, the member lacks its quorum, or no member stays.
+// HandOverLoose gives entries to the owners of their keys, and follows changes of the view. It
+// passes those to keep that this member owns, which reports whether the view was still current. The
+// rest is lost if ctx ends, the member lacks its quorum, or no member stays.
 func (rb *Rebalancer) HandOverLoose(ctx context.Context, entries []Loose, keep func(*message.Handoff) bool) {
 	var left []held
 	for _, e := range entries {

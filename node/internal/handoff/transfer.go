@@ -148,9 +148,9 @@ const (
 	loadsPoll     = 5 * time.Millisecond
 )
 
-// awaitLoads lets the loads of keys that have moved end, so that their values are handed off too, or
-// their callers get stale values. Those that take longer will store nothing. A leaving node spends
-// at most half of its time on that.
+// awaitLoads lets the loads of keys that have moved end, so that their values are handed off too,
+// or their callers get stale values. Those that take longer will store nothing. A leaving node
+// spends at most half of its time on that.
 func (m *Manager) awaitLoads(ctx context.Context, transfers []*transfer) {
 	began := time.Now()
 	for _, t := range transfers {
@@ -167,8 +167,8 @@ func (m *Manager) awaitLoads(ctx context.Context, transfers []*transfer) {
 	}
 }
 
-// patience returns how long to wait for loads. If entries were kept for their callers, that is until
-// these have fallen back to them. No batch may be on its way.
+// patience returns how long to wait for loads. If entries were kept for their callers, that is
+// until these have fallen back to them. No batch may be on its way.
 func (t *transfer) patience() time.Duration {
 	if len(t.sent) == len(t.left) {
 		return loadsPatience

@@ -2,8 +2,8 @@
 // changed the origin, so nobody else would remove the old value.
 //
 // The caller makes the first attempt itself, so a successful invalidation costs nothing here. After
-// a failure, it is pending. It is retried until it succeeds, and later writes of its keys through this
-// member wait for that: see pending.go. If too many are pending, see widen.go.
+// a failure, it is pending. It is retried until it succeeds, and later writes of its keys through
+// this member wait for that: see pending.go. If too many are pending, see widen.go.
 //
 // In a group without an origin, a retry could remove the only copy of a later value, such as a
 // lock. So nothing is pending there.

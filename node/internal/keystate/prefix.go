@@ -133,6 +133,18 @@ func (p *Prefixes) pruneLocked(now time.Time) {
 	})
 }
 
+// forget forgets all invalidations. The store must have no entry that they hide.
+func (p *Prefixes) forget() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	clear(p.byPrefix)
+	clear(p.lengths)
+	clear(p.unscanned)
+	p.bytes = 0
+	p.count.Store(0)
+	p.view.Store(nil)
+}
+
 // charge counts the memory of the prefixes towards the budget of the cache. At most once per
 // MinVersionFor, it first prunes the old invalidations.
 func (p *Prefixes) charge(store *lru.Cache, maxBytes int64, now time.Time) {

@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// MinVersionFor is how long after its arrival a node remembers that a key was written. It exceeds
-	// MaxTransit, after which no value from another member is stored.
+	// MinVersionFor is how long after its arrival a node remembers that a key was written. It
+	// exceeds MaxTransit, after which no value from another member is stored.
 	MinVersionFor = time.Minute
 
 	// A group has one hash table slot (place) for each bytesPerPlace of its MaxBytes, but between

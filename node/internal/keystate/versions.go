@@ -146,6 +146,19 @@ func (t *Table) InvalidateAll(version uint64, write func()) (first, overtaken bo
 	return first, overtaken
 }
 
+// ForgetWrites forgets the minimum versions of all keys. Call it once the entries of a former
+// identity are dropped. Its last writes may have failed, and their versions would make this member
+// refuse the values that others have acknowledged since.
+func (t *Table) ForgetWrites() {
+	t.lockAll()
+	defer t.unlockAll()
+	for s := range t.usedShards {
+		clear(s.minVersions.places)
+		s.minVersions.all, s.minVersions.count = 0, 0
+	}
+	t.Prefixes.forget()
+}
+
 // PutIfNewer stores an entry from a snapshot, and reports whether the store holds it now. It
 // rejects an entry that is too large, or older than the key's owned entry or last write. The
 // version of a value that was Set is remembered as a write, even if the value is soon evicted.

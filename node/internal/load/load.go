@@ -204,8 +204,8 @@ func (r *Runner) find(ctx context.Context, hash uint64, key string) (keystate.Ou
 	return keystate.Outcome{Answer: keystate.Answer{Absent: err == nil, From: keystate.FromOrigin}, Err: err}, true
 }
 
-// checkCaching reports whether the load with ctx may cache its result, and otherwise marks it unsafe.
-// Call it before querying the origin or a peer.
+// checkCaching reports whether the load with ctx may cache its result, and otherwise marks it
+// unsafe. Call it before querying the origin or a peer.
 func (r *Runner) checkCaching(ctx context.Context, hash uint64) bool {
 	acts := r.Claim.Acts(hash)
 	if !acts {
@@ -214,8 +214,8 @@ func (r *Runner) checkCaching(ctx context.Context, hash uint64) bool {
 	return acts
 }
 
-// ErrNotActing is the error of a load in a group without an origin, if this member is not the acting
-// owner of the key. The caller may look for the owner again.
+// ErrNotActing is the error of a load in a group without an origin, if this member is not the
+// acting owner of the key. The caller may look for the owner again.
 var ErrNotActing = &message.UnreachableError{Err: errors.New("no member is ready to serve the key")}
 
 // shouldYield reports whether a load should end instead of queueing for a busy origin, because it

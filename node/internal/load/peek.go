@@ -19,14 +19,14 @@ import (
 
 // A key is neither reported as absent nor loaded while a former holder has yet to hand it off. That
 // holder drops its entry only after all holders have taken it, and they take entries only in the
-// sender's view. So a search is complete if the owner has asked all sources within one view, and has
-// then read its own store.
+// sender's view. So a search is complete if the owner has asked all sources within one view, and
+// has then read its own store.
 
 var errOnDisk = errors.New("a member that may have the key has not restored its snapshot from disk yet")
 
 // ReportsUnknown reports whether a read of a key that may exist but cannot be read returns an error
-// instead of a miss. That applies to replicated groups without an origin, which have the only copies
-// of values such as sessions.
+// instead of a miss. That applies to replicated groups without an origin, which have the only
+// copies of values such as sessions.
 func (r *Runner) ReportsUnknown() bool {
 	return !r.Store.HasOrigin && r.Store.Members.View().Replicas > 1
 }
@@ -40,8 +40,9 @@ func (r *Runner) Withheld(hash uint64, key string) error {
 	return nil
 }
 
-// Newest returns the newest value that any member has for a key whose write this member orders. found
-// is false if there is none. unknown is a *message.UnreachableError if the key may exist nevertheless.
+// Newest returns the newest value that any member has for a key whose write this member orders.
+// found is false if there is none. unknown is a *message.UnreachableError if the key may exist
+// nevertheless.
 func (r *Runner) Newest(ctx context.Context, hash uint64, key string) (_ message.Item, found bool, unknown error) {
 	out, ok, unknown := r.search(ctx, hash, key, r.Slow)
 	if !ok && !r.SelfValidating {
@@ -163,9 +164,9 @@ func (r *Runner) searchSources(
 	}
 }
 
-// peekAtOnce asks the sources of a key at the same time, and returns the newest fresh value, or else
-// the newest stale one. The error names those that may have one nevertheless, and mayPass says that
-// one of them is only in another view.
+// peekAtOnce asks the sources of a key at the same time, and returns the newest fresh value, or
+// else the newest stale one. The error names those that may have one nevertheless, and mayPass says
+// that one of them is only in another view.
 func (r *Runner) peekAtOnce(
 	ctx context.Context, v *peers.View, hash uint64, key string, waits *slow.Watch,
 ) (best found, ok, mayPass bool, _ error) {
@@ -224,8 +225,8 @@ func (r *Runner) outcomeOf(held *found) keystate.Outcome {
 	return out
 }
 
-// keepStale stores a stale value from a peer, so that the following load can revalidate it, or serve
-// it if the origin fails. minVersion is the key's minimum version from before the peek.
+// keepStale stores a stale value from a peer, so that the following load can revalidate it, or
+// serve it if the origin fails. minVersion is the key's minimum version from before the peek.
 func (r *Runner) keepStale(hash uint64, key string, minVersion uint64, held *found) {
 	e := lru.Entry{Value: held.Data, Version: held.Version}
 	if r.Store.Expiry.Apply(held.life, &e) && r.Claim.Acts(hash) {

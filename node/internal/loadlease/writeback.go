@@ -147,8 +147,8 @@ func (reg *Registry) takeDue() (due []*unwrittenValue) {
 	return due
 }
 
-// Leave writes back all values. Call it before the member drains, so that each key has an owner which
-// hands the value off or saves it, even if all members shut down.
+// Leave writes back all values. Call it before the member drains, so that each key has an owner
+// which hands the value off or saves it, even if all members shut down.
 func (reg *Registry) Leave(ctx context.Context) {
 	if reg == nil {
 		return

@@ -29,8 +29,8 @@ type Store struct {
 	Origin    *origin.Origin // nil if the group has none
 	Authority *authority.Node
 
-	// Record adds a write to the journal. If isPrefix is true, it has invalidated all keys that begin
-	// with key.
+	// Record adds a write to the journal. If isPrefix is true, it has invalidated all keys that
+	// begin with key.
 	Record func(key string, version uint64, isPrefix bool)
 
 	Refusals      *meter.Refusals

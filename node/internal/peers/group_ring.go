@@ -27,14 +27,16 @@ type GroupRing struct {
 type group struct {
 	whole *View // the Set's view, from which this view was derived
 
-	// periods has the placements since the last settled view, oldest first. Members may have entries
-	// by each of them, and act by those that are not cleared.
+	// periods has the placements since the last settled view, oldest first. Members may have
+	// entries by each of them, and act by those that are not cleared.
 	periods []period
 
 	restoring     []*Peer // the members that may have an entry of any key; Self may be one
 	isListed      bool    // the view lists this instance of the group
 	isMixed       bool    // see HasMixedOrigins
 	actsOnAllKeys bool    // see Acts
+
+	fencesRestorer bool // see hasFencedRestorer
 }
 
 // period is a run of views with the same placement, in which no member was excluded.
@@ -85,6 +87,7 @@ func (r *GroupRing) View() *View {
 		}
 	}
 	v.actsOnAllKeys = len(v.uncleared()) == 0
+	v.fencesRestorer = !v.actsOnAllKeys && v.hasFencedRestorer(r.hash)
 	r.view.Store(v)
 	return v
 }
@@ -195,7 +198,8 @@ func (v *View) FormerOwner(hash uint64) string {
 	return ""
 }
 
-// HasLostKeys reports whether a key that this node owns in the view from may have another owner now.
+// HasLostKeys reports whether a key that this node owns in the view from may have another owner
+// now.
 func (v *View) HasLostKeys(from *View) bool {
 	if from.self < 0 || v.HasSamePlacement(from) {
 		return false
@@ -265,12 +269,26 @@ func (v *View) HasLeasedOutsider(hash uint64) bool {
 		return false
 	}
 	var few [usualReplicas]holder
-	return slices.ContainsFunc(v.earlier(), func(p period) bool {
+	return v.fencesRestorer || slices.ContainsFunc(v.earlier(), func(p period) bool {
 		return slices.ContainsFunc(p.appendHolders(few[:0], hash), func(h holder) bool {
 			// Until its handoff, a former holder may serve its entry in place of a load's error.
 			return v.peer(h.id) == nil && (p.last >= v.cleared || v.isFenced(h.id))
 		})
 	})
+}
+
+// hasFencedRestorer reports whether a member was restoring a group until an exclusion that is not
+// cleared yet. It may serve an entry of any key in place of a load's error.
+func (v *View) hasFencedRestorer(group uint64) bool {
+	for _, earlier := range v.Agreed[:len(v.Agreed)-1] {
+		for m, g := range groupsIn(earlier, group) {
+			id := IDOf(m.ID)
+			if g.Restoring && v.peer(id) == nil && v.isFenced(id) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // isFenced reports whether an identity was a member until an exclusion that is not cleared yet.
@@ -310,8 +328,8 @@ func (v *View) Receivers(hash uint64) (receivers []*Peer) {
 	return receivers
 }
 
-// hasOtherSender reports whether, after one change, this node is a new holder of the keys with hash,
-// or another member has ceased to be one.
+// hasOtherSender reports whether, after one change, this node is a new holder of the keys with
+// hash, or another member has ceased to be one.
 func (v *View) hasOtherSender(hash uint64, holders []holder) bool {
 	var few [usualReplicas]holder
 	had := v.periods[0].appendHolders(few[:0], hash)

@@ -3,6 +3,7 @@ package peers_test
 import (
 	"strings"
 	"testing"
+	"time"
 	"unicode"
 
 	"github.com/p2pcache/p2pcache/membership/view"
@@ -131,4 +132,29 @@ func TestNewOwnerActsOnlyOnceTheViewIsCleared(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestWritesOfAllKeysOutwaitAnExcludedMemberThatWasRestoring(t *testing.T) {
+	for _, wasRestoring := range []bool{false, true} {
+		c := newCluster(t, "a")
+		ring := c.NewGroupRing("g", 0)
+		member := func(name string, isRestoring bool) view.Member {
+			g := ring.Group()
+			g.Restoring = isRestoring
+			profile := view.Profile{Name: name, Addr: name + ":1", Weight: 1, Groups: view.PackGroups([]view.Group{g})}
+			return view.Member{ID: view.ID{Process: uint64(name[0])}, Profile: profile}
+		}
+		a, b := member("a", false), member("b", wasRestoring)
+		c.SetAgreement(peers.Agreement{Self: a.ID, Cleared: 1, History: view.History{
+			{Header: view.Header{Tag: 1, Number: 1}, Members: view.Members{a, b}},
+			{Header: view.Header{Tag: 2, Number: 2, Fence: time.Second}, Members: view.Members{a}},
+		}})
+		waitsForAll := true
+		for hash := range evenHashes {
+			waitsForAll = waitsForAll && ring.View().HasLeasedOutsider(hash)
+		}
+		if waitsForAll != wasRestoring {
+			t.Errorf("it was restoring: %v; the writes of all keys wait: %v", wasRestoring, waitsForAll)
+		}
+	}
 }

@@ -148,8 +148,8 @@ func (f *Fanout) sendToAll(
 	return slices.Max(versions), message.Merge(errs...)
 }
 
-// serveRemoveAll applies another member's invalidation of many keys. It does so in any view, because
-// writes wait for it, but acknowledges it only in the sender's.
+// serveRemoveAll applies another member's invalidation of many keys. It does so in any view,
+// because writes wait for it, but acknowledges it only in the sender's.
 func (f *Fanout) serveRemoveAll(ctx context.Context, r *message.Propagation) message.Ack {
 	version, err := f.applyRemoveAll(ctx, r)
 	if v := f.view(); err == nil && (v.Tag != r.View || !v.IsOpen) {

@@ -7,9 +7,9 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/slow"
 )
 
-// Post implements order.Config.Post, for a key with two holders that has not moved. Its write is one
-// request and its reply, and needs no goroutine. If anything has changed meanwhile, Propagate repeats
-// the write, which is harmless because it keeps its version.
+// Post implements order.Config.Post, for a key with two holders that has not moved. Its write is
+// one request and its reply, and needs no goroutine. If anything has changed meanwhile, Propagate
+// repeats the write, which is harmless because it keeps its version.
 func (f *Fanout) Post(hash uint64, applied message.Propagation, done func(isComplete bool)) bool {
 	v := f.view()
 	var two [2]*peers.Peer

@@ -28,7 +28,8 @@ const (
 	maxBefore      = 64
 	maxBeforeBytes = 32 << 20
 
-	// apartFor is for how long after its start a member answers for its earlier processes, at least.
+	// apartFor is for how long after its start a member answers for its earlier processes, at
+	// least.
 	apartFor = time.Hour
 
 	// present is the Member.Until of a member in the view.
@@ -361,15 +362,16 @@ func lastSeen(p *pb.Process, identity uint64) int64 {
 	return 0
 }
 
-// setWriter says in the index of a file that one of the identities of a process has had its entries.
+// setWriter says in the index of a file that one of the identities of a process has had its
+// entries.
 func setWriter(index *pb.Index, own *pb.Process, identity uint64) {
 	self := &pb.Member{Id: own.Self.Id, Identity: identity, Name: own.Self.Name, Until: own.Self.Until}
 	index.Processes = []*pb.Process{{Self: self, Born: own.Born, Met: own.Met}}
 	index.Stopped = stopOf(own, identity, index.Stopped)
 }
 
-// stopOf returns Index.Stopped for entries that an identity has set aside at a time. The identity may
-// have ended before.
+// stopOf returns Index.Stopped for entries that an identity has set aside at a time. The identity
+// may have ended before.
 func stopOf(own *pb.Process, identity uint64, setAside int64) int64 {
 	return min(setAside, cmp.Or(lastSeen(own, identity), present))
 }

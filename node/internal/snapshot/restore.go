@@ -114,7 +114,8 @@ func (k *Keeper) expect(all []*restore) {
 // serves alone, that is done when Restore returns. That needs a single file: the restores wait for
 // each other.
 //
-// Each restore needs two views. If mayWait is false, Restore never waits, so that groups share them.
+// Each restore needs two views. If mayWait is false, Restore never waits, so that groups share
+// them.
 func (k *Keeper) Restore(mayWait bool) {
 	rs := k.restores.Load()
 	for _, r := range rs.list() {

@@ -207,7 +207,8 @@ func (w *Watch) isLeased(now time.Duration) bool {
 }
 
 // useLeases is the slow path of isLeased. It checks the member's lease and those of the copies, and
-// updates w.leased. A renewal keeps the verdicts valid, unless Store.Recheck has announced otherwise.
+// updates w.leased. A renewal keeps the verdicts valid, unless Store.Recheck has announced
+// otherwise.
 func (w *Watch) useLeases() bool {
 	now := w.store.Now()
 	left := min(w.until-now, useEvery, w.store.Authority.ServesFor())

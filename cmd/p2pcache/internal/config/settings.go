@@ -113,7 +113,7 @@ func (s *Settings) addNodeFlags(flags *pflag.FlagSet) {
 	flags.Var(ParsedVar(&s.MinMembers, "0", "N", setting.ParseMinMembers), "min-members",
 		"0: caching and writes need a majority; 2 or more: also this many members; 1: a minority founds its own cluster, risking stale reads; reloaded on SIGHUP")
 	AddSwitch(flags, &s.UncleanRecovery, "unclean-recovery",
-		"keep the entries of groups without an origin when survivors found the cluster anew, at the risk of stale reads")
+		"keep the entries of groups without an origin when survivors found a new cluster, at the risk of stale reads")
 	flags.Var(ParsedVar(&s.MaxMembers, strconv.Itoa(node.MaxMembers), "N", setting.ParseCount(node.MaxMembers)), "max-members",
 		"maximum cluster size; further members are rejected")
 	AddText(flags, &s.Zone, "zone", "this member's `ZONE`, such as a rack or data centre; a key's first replica is placed in a different zone than its owner")

@@ -110,7 +110,8 @@ func killInTurn(r *Run) error {
 	return nil
 }
 
-// coldKeysOf returns the cold keys that some nodes own. A write of a counted key would save its load.
+// coldKeysOf returns the cold keys that some nodes own. A write of a counted key would save its
+// load.
 func (r *Run) coldKeysOf(nodes ...*cluster.Node) ([]int, error) {
 	return r.ownedAmong(r.coldKey(0), coldKeys, nodes...)
 }
