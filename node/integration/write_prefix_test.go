@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
@@ -40,40 +42,38 @@ func TestRemovePrefixTakesEffectEverywhere(t *testing.T) {
 	}
 }
 
-// A join makes the initiator send the invalidation again, in the next view.
+// The joiner has not paused its writes, and reports a later version than that of the invalidation.
 func TestRemovePrefixTakesEffectOnceDuringAJoin(t *testing.T) {
-	for _, after := range []time.Duration{1, 150} {
-		simulate(t, func(t *testing.T, s simulation) {
-			nodes, joiner := s.start(3), s.node("joiner")
-			newGroup(t, joiner, "sessions", node.GroupConfig{})
-			g := nodetest.Group(t, nodes, "sessions", node.GroupConfig{})[0]
-			keys := ownedBy(nodes[0], "sessions", 20)
-			mustSetAll(t, g, keys, "old")
-			s.delayRequestsTo(nodes[2], 300*time.Millisecond)
-			var calls sync.WaitGroup
-			calls.Go(func() {
-				time.Sleep(after * time.Millisecond)
-				_ = joiner.Join(t.Context(), nodes[0].Self().GossipAddr) // the slow member may be late
-			})
-			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
-			defer cancel()
-			for _, key := range keys {
-				calls.Go(func() {
-					for _, err := g.Get(ctx, key); err == nil && ctx.Err() == nil; _, err = g.Get(ctx, key) {
-						time.Sleep(time.Millisecond)
-					}
-					if err := g.Set(ctx, key, node.Value{Data: []byte("new")}); err != nil {
-						t.Error(err)
-					}
-				})
-			}
-			if err := g.RemovePrefix(ctx, "key:"); err != nil {
-				t.Error(err)
-			}
-			calls.Wait()
-			mustGetAll(t, g, keys, "new")
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes, joiner := s.start(3), s.node("joiner")
+		newGroup(t, joiner, "sessions", node.GroupConfig{})
+		g := nodetest.Group(t, nodes, "sessions", node.GroupConfig{})[0]
+		keys := ownedBy(nodes[0], "sessions", 20)
+		mustSetAll(t, g, keys, "old")
+		delays := map[string]time.Duration{nodes[2].Self().HTTPAddr: 300 * time.Millisecond, joiner.Self().HTTPAddr: 10 * time.Millisecond}
+		s.net.Shape(func(p simnet.Path) simnet.Link {
+			return simnet.Link{Delay: delays[netip.AddrPortFrom(loopback, p.Port).String()]}
 		})
-	}
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		var calls sync.WaitGroup
+		calls.Go(func() { _ = joiner.Join(ctx, nodes[0].Self().GossipAddr) }) // the slow member may be late
+		for _, key := range keys {
+			calls.Go(func() {
+				for second(g.Get(ctx, key)) == nil && ctx.Err() == nil {
+					time.Sleep(time.Millisecond)
+				}
+				if err := g.Set(ctx, key, node.Value{Data: []byte("new")}); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		if err := g.RemovePrefix(ctx, "key:"); err != nil {
+			t.Error(err)
+		}
+		calls.Wait()
+		mustGetAll(t, g, keys, "new")
+	})
 }
 
 // TestRemovePrefixLeavesNoStaleValue removes a prefix again and again while others read and the
