@@ -54,6 +54,8 @@ type Cache struct {
 	competition atomic.Pointer[competition] // nil unless copies compete; never replaced
 
 	changes *changes.Table // mostly nil; set while the mutexes of all shards are held
+
+	isDraining atomic.Bool // see BeginDrain
 }
 
 // New returns an empty Cache, or an error that names the invalid field of config.
@@ -210,6 +212,10 @@ func (c *Cache) SetDemoted(key string, demoted bool) bool {
 	c.enforceLimits(c.now())
 	return found
 }
+
+// BeginDrain says that all entries are about to be removed one by one. From then on, Remove frees
+// only whole chunks of memory. Compacting them would copy each entry once more, on average.
+func (c *Cache) BeginDrain() { c.isDraining.Store(true) }
 
 // Purge removes all entries and frees their memory. Purged entries do not count as evictions.
 func (c *Cache) Purge() {

@@ -152,7 +152,11 @@ func (sh *shard) storeLocked(ch *chunk, hash uint64, d *draft, s slot, old *matc
 func (sh *shard) removeLocked(hash uint64, m *match, now int64) {
 	sh.unlinkLocked(hash, m.word)
 	sh.countDroppedLocked(m.recordRef, m.slot.off(), now)
-	sh.reclaimLocked(m.chunk)
+	if sh.cache.isDraining.Load() {
+		sh.reclaimAboveLocked(m.chunk, len(m.chunk.data))
+	} else {
+		sh.reclaimLocked(m.chunk)
+	}
 }
 
 // reservations counts bytes for records that are about to be stored. If limit bytes are reserved,

@@ -35,9 +35,10 @@ type offer struct {
 // batch has entries of one group that are sent together, with one request for each receiver. So a
 // handoff takes a round trip for each maxBatchBytes, and not for each entry.
 type batch struct {
-	offers []offer
-	bytes  int    // at least the size of a request with all of them
-	routes routes // of the next call of sendRoutes
+	offers  []offer
+	bytes   int    // at least the size of a request with all of them
+	routes  routes // of the next call of sendRoutes
+	waiting []sent // memory for deliver
 }
 
 const (
@@ -57,6 +58,7 @@ func newBatch() *batch { return batches.Get().(*batch) }
 // release ends the use of a batch.
 func (b *batch) release() {
 	clear(b.offers) // their values would keep the store's memory from being freed
+	clear(b.waiting[:cap(b.waiting)])
 	b.offers, b.bytes = b.offers[:0], 0
 	b.routes.clear()
 	batches.Put(b)
@@ -204,7 +206,7 @@ const (
 // result to the worst of theirs. It returns false if ctx ends first, or the placement is no longer
 // that of v.
 func (rb *Rebalancer) deliver(ctx context.Context, b *batch, v *peers.View, receiversOf func(hash uint64) []*peers.Peer) bool {
-	var waiting []sent
+	waiting := b.waiting[:0]
 	for i := range b.offers {
 		o := &b.offers[i]
 		for _, p := range receiversOf(rb.Store.Space.Hash(o.key)) {
@@ -236,6 +238,7 @@ func (rb *Rebalancer) deliver(ctx context.Context, b *batch, v *peers.View, rece
 	for _, s := range waiting {
 		s.result = postponed
 	}
+	b.waiting = waiting
 	return len(waiting) == 0
 }
 

@@ -153,7 +153,7 @@ func (m *Manager) move(ctx context.Context, open *peers.View) (isDone bool) {
 		case v.Tag != open.Tag:
 			return false
 		case !v.HasEarlierPlacements(), v.PlacementID() == rb.completed:
-		case rb.isEmpty():
+		case v.HasOnlyGainedKeys(), rb.isEmpty():
 			rb.completed = v.PlacementID()
 		default:
 			transfers, moving = append(transfers, &transfer{manager: m, rebalancer: rb, view: v}), append(moving, rb)
@@ -185,6 +185,9 @@ func (m *Manager) runAll(ctx context.Context, transfers []*transfer, isLeaving b
 	for _, t := range transfers {
 		t.ctx, t.rate, t.limit = ctx, pace, limit
 		t.keepsLeftover = limit != nil
+		if t.keepsLeftover {
+			t.rebalancer.Store.Raw.BeginDrain()
+		}
 	}
 	for level := range numUrgencies {
 		urgent := slices.DeleteFunc(slices.Clone(transfers), func(t *transfer) bool { return t.rebalancer.urgency() != level })

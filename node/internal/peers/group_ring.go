@@ -169,6 +169,15 @@ func (v *View) IsMoving() bool { return len(v.periods) > 1 || len(v.restoring) >
 // HasEarlierPlacements reports whether keys have moved since the last settled view.
 func (v *View) HasEarlierPlacements() bool { return len(v.periods) > 1 }
 
+// HasOnlyGainedKeys reports whether this node certainly has no entry to send or to drop, because
+// the group has no replicas, and members have only left its ring.
+func (v *View) HasOnlyGainedKeys() bool {
+	mayHaveLost := func(p period) bool {
+		return p.replicas > 1 || len(difference(v.Ring.Members(), p.ring.Members())) > 0
+	}
+	return v.self >= 0 && !v.IsRestoring() && !slices.ContainsFunc(v.periods, mayHaveLost)
+}
+
 // HasRestoringMember reports whether any member may have an entry of any key.
 func (v *View) HasRestoringMember() bool { return len(v.restoring) > 0 }
 

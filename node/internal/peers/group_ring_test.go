@@ -158,3 +158,20 @@ func TestWritesOfAllKeysOutwaitAnExcludedMemberThatWasRestoring(t *testing.T) {
 		}
 	}
 }
+
+func TestMemberThatHasOnlyGainedKeysHasNothingToMove(t *testing.T) {
+	skipped := 0
+	eachMove(t, allCleared, func(hash uint64, before, after string, views map[rune]*peers.View) {
+		for _, name := range before {
+			if v := views[name]; v != nil && v.HasOnlyGainedKeys() {
+				skipped++
+				if !v.Holds(hash) || len(v.Receivers(hash)) > 0 {
+					t.Errorf("%c skips a key that moves from %s to %s", name, before, after)
+				}
+			}
+		}
+	})
+	if skipped == 0 {
+		t.Error("no member skips its scan")
+	}
+}
