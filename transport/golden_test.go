@@ -202,7 +202,7 @@ var (
 		Op: 6, ID: 1, Data: []byte("630"), Flags: 2, TTL: 3 * time.Second, CAS: 4, Delta: 5, Create: true, Initial: 7,
 	}}
 
-	aReply = transport.Response{Value: []byte("630"), TTL: time.Second, Version: 7, MinuteQPS: 2.5, Hit: true, Source: "local"}
+	aReply = transport.Response{Value: []byte("630"), TTL: time.Second, Version: 7, Hit: true, Source: "local"}
 
 	aBorrowingRequest = transport.Request{Group: "scores", Key: "lent", Peer: true, Sender: 7, Wants: 1 << 63}
 	aPartRequest      = transport.Request{Group: "scores", Key: "long", Peer: true, Part: &transport.Part{From: -3, Bytes: 3}}

@@ -16,7 +16,7 @@ import (
 	"github.com/p2pcache/p2pcache/transport/internal/pb"
 )
 
-var tom = transport.Response{Value: []byte("630"), TTL: 90*time.Second + 1, MinuteQPS: 2.5, Hit: true, Source: "local"}
+var tom = transport.Response{Value: []byte("630"), TTL: 90*time.Second + 1, Hit: true, Source: "local"}
 
 // expect checks a reply. Header fields that are expected to be empty must be absent.
 func expect(t *testing.T, got reply, status int, body string, header map[string]string) {
@@ -36,7 +36,7 @@ func TestGetAnswersWithTheRawValue(t *testing.T) {
 	for _, method := range []string{"GET", "HEAD"} {
 		body := map[string]string{"GET": "630"}[method]
 		expect(t, curl(t, addr, method, "/_gocache/scores/Tom", "Accept: */*"), 200, body, map[string]string{
-			"Content-Type": "application/octet-stream", "Content-Length": "3", "Gocache-Ttl": "90001", "Gocache-Qps": "2.5",
+			"Content-Type": "application/octet-stream", "Content-Length": "3", "Gocache-Ttl": "90001",
 			"Cache-Control": "max-age=90", "Cache-Status": `"a \"b\" \\ ??"; hit; detail="local"; ttl=90`,
 			"X-Content-Type-Options": "nosniff", "Vary": "Accept", "Gocache-Error": "",
 		})
@@ -46,7 +46,7 @@ func TestGetAnswersWithTheRawValue(t *testing.T) {
 func TestMemberReplyOmitsUnusedHeaders(t *testing.T) {
 	addr := serve(t, transport.ServerConfig{Handler: answer(tom)})
 	expect(t, curl(t, addr, "GET", "/_gocache/scores/Tom", "Gocache-Hop: 1"), 200, "630", map[string]string{
-		"Content-Type": "application/octet-stream", "Gocache-Ttl": "90001", "Gocache-Qps": "2.5",
+		"Content-Type": "application/octet-stream", "Gocache-Ttl": "90001",
 		"Cache-Control": "", "Cache-Status": "", "Vary": "", "X-Content-Type-Options": "",
 	})
 }
@@ -54,7 +54,7 @@ func TestMemberReplyOmitsUnusedHeaders(t *testing.T) {
 func TestValueWithoutTTLHasNoMaxAge(t *testing.T) {
 	addr := serve(t, transport.ServerConfig{Handler: answer(transport.Response{Source: "a\r\nX-Bad: 1; b"})})
 	expect(t, curl(t, addr, "GET", "/_gocache/g/k"), 200, "", map[string]string{
-		"Content-Length": "0", "Gocache-Ttl": "", "Gocache-Qps": "", "Cache-Control": "", "X-Bad": "",
+		"Content-Length": "0", "Gocache-Ttl": "", "Cache-Control": "", "X-Bad": "",
 		"Cache-Status": `"p2pcache"; fwd=miss; detail="a??X-Bad: 1; b"`,
 	})
 }
@@ -96,7 +96,7 @@ func TestAcceptChoosesProtobuf(t *testing.T) {
 
 func TestProtobufIsGroupcachesMessage(t *testing.T) {
 	for ttl, ends := range map[time.Duration]bool{0: false, time.Minute: true, 1<<63 - 1: true} {
-		addr := serve(t, transport.ServerConfig{Handler: answer(transport.Response{Value: []byte("v"), TTL: ttl, MinuteQPS: 2})})
+		addr := serve(t, transport.ServerConfig{Handler: answer(transport.Response{Value: []byte("v"), TTL: ttl})})
 		before := time.Now().UnixNano()
 		got := curl(t, addr, "GET", "/_gocache/g/k", "Accept: application/x-protobuf")
 		head := curl(t, addr, "HEAD", "/_gocache/g/k", "Accept: application/x-protobuf")
@@ -107,8 +107,8 @@ func TestProtobufIsGroupcachesMessage(t *testing.T) {
 		if err := proto.Unmarshal([]byte(got.body), &m); err != nil {
 			t.Fatal(err)
 		}
-		if string(m.Value) != "v" || m.MinuteQps != 2 {
-			t.Errorf("the message says %q, %v", m.Value, m.MinuteQps)
+		if string(m.Value) != "v" {
+			t.Errorf("the message says %q", m.Value)
 		}
 		if ends != (m.Expire != 0) || ends && m.Expire-before < min(int64(ttl), 1<<63-1-before) {
 			t.Errorf("a life of %v ends at %d, asked at %d", ttl, m.Expire, before)

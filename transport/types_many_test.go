@@ -27,7 +27,7 @@ func echoKeys(_ context.Context, r transport.Request) transport.Response {
 
 func TestItemsArriveAsTheyWereSent(t *testing.T) {
 	items := []transport.Response{
-		{Value: []byte("630"), TTL: time.Minute, Version: math.MaxUint64, MinuteQPS: 2.5, Hit: true, Source: "local"},
+		{Value: []byte("630"), TTL: time.Minute, Version: math.MaxUint64, Hit: true, Source: "local"},
 		{},
 		{Code: transport.NotFound, Text: "not found"},
 		{Code: transport.Origin, Text: "\xff\x00"},

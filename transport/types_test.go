@@ -291,19 +291,6 @@ func TestTTLsRoundUpToMilliseconds(t *testing.T) {
 	}
 }
 
-func TestTheRateOfQueriesArrives(t *testing.T) {
-	h := &handler{}
-	c := pair(t, h)
-	for qps, want := range map[float64]float64{
-		0: 0, 0.5: 0.5, 1234: 1234, 1e9: 1e9, -1: 0, math.NaN(): 0, math.Inf(1): 0, math.Inf(-1): 0,
-	} {
-		h.serve = answer(transport.Response{MinuteQPS: qps}).serve
-		if got := must(t, c, transport.Request{Group: "g"}).MinuteQPS; got != want {
-			t.Errorf("%v arrived as %v, want %v", qps, got, want)
-		}
-	}
-}
-
 func TestVersionsTravelBetweenMembersAlone(t *testing.T) {
 	h := answer(transport.Response{Version: 9})
 	c := pair(t, h)

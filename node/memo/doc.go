@@ -47,8 +47,8 @@
 // every list that contains the row, and every page built from such a list.
 //
 // Once an invalidation has returned nil, no Get on any member returns a value that was computed
-// from the invalidated data. The exceptions, such as network partitions, are those of
-// [node.Group.Remove]: see the [consistency guarantees].
+// from the invalidated data. That also holds in crashes and network partitions: see the
+// [consistency guarantees].
 //
 // # Transactions
 //
@@ -88,7 +88,7 @@
 // A value that only one member's loaders need is loaded on that member, under a load lease from its
 // owner. So the reload of a page, its list and its row needs no request between members. If anyone
 // else asks for such a value, the owner takes it from that member and ends the lease. Caches with
-// more than one replica, and members with a static member list, take no leases.
+// more than one replica take no leases.
 //
 // A cache hit does no decoding or allocation, and its latency does not depend on the number of
 // tags. After any tag is invalidated, the next hit of each value spends about a nanosecond per tag
@@ -98,8 +98,7 @@
 //
 // Sometimes the owner cannot give a value that the caller may use: it has another Go type, or the
 // two disagree about a tag. The caller's member then loads the value itself. Members of one type
-// share such values. Expect a few extra loads during failures and deploys, and with a static member
-// list.
+// share such values. Expect a few extra loads during failures and deploys.
 //
 // # Invalidating from outside the cluster
 //

@@ -35,8 +35,7 @@
 //
 // Without Sync, their staleness is bounded by [Config.MaxLag]. On a member that lags further behind
 // the database, Gets of tracked values fail with [ErrBehind] instead of returning stale data. The
-// exceptions are those of [node.Group.Remove], such as network partitions, and a few more in the
-// [consistency guarantees].
+// exceptions are those of [node.Group.Remove], and a few more in the [consistency guarantees].
 //
 // DDL, and the TRUNCATE of a single partition, take effect at the next Sync, or else within about
 // 250 ms. If queries use thousands of tables and partitions, that takes up to 4 s.

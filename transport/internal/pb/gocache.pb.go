@@ -515,7 +515,6 @@ type Reply struct {
 	Text          []byte                 `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`                 // what went wrong, for people
 	TtlMs         uint64                 `protobuf:"varint,3,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"` // what is left of the value's life; 0: no expiry
 	Version       uint64                 `protobuf:"fixed64,4,opt,name=version,proto3" json:"version,omitempty"`
-	MinuteQps     float64                `protobuf:"fixed64,5,opt,name=minute_qps,json=minuteQps,proto3" json:"minute_qps,omitempty"`
 	Hit           bool                   `protobuf:"varint,6,opt,name=hit,proto3" json:"hit,omitempty"`                                 // to clients only
 	Source        []byte                 `protobuf:"bytes,7,opt,name=source,proto3" json:"source,omitempty"`                            // to members only if not hit
 	Value         []byte                 `protobuf:"bytes,8,opt,name=value,proto3" json:"value,omitempty"`                              // in frames, to many keys: the message Replies
@@ -590,13 +589,6 @@ func (x *Reply) GetTtlMs() uint64 {
 func (x *Reply) GetVersion() uint64 {
 	if x != nil {
 		return x.Version
-	}
-	return 0
-}
-
-func (x *Reply) GetMinuteQps() float64 {
-	if x != nil {
-		return x.MinuteQps
 	}
 	return 0
 }
@@ -1178,14 +1170,12 @@ const file_gocache_proto_rawDesc = "" +
 	"\x04Keys\x12\x12\n" +
 	"\x04keys\x18\x01 \x03(\fR\x04keys\":\n" +
 	"\aReplies\x12/\n" +
-	"\x05items\x18\x01 \x03(\v2\x19.p2pcache.transport.ReplyR\x05items\"\xf5\x03\n" +
+	"\x05items\x18\x01 \x03(\v2\x19.p2pcache.transport.ReplyR\x05items\"\xdc\x03\n" +
 	"\x05Reply\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\rR\x04code\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\fR\x04text\x12\x15\n" +
 	"\x06ttl_ms\x18\x03 \x01(\x04R\x05ttlMs\x12\x18\n" +
-	"\aversion\x18\x04 \x01(\x06R\aversion\x12\x1d\n" +
-	"\n" +
-	"minute_qps\x18\x05 \x01(\x01R\tminuteQps\x12\x10\n" +
+	"\aversion\x18\x04 \x01(\x06R\aversion\x12\x10\n" +
 	"\x03hit\x18\x06 \x01(\bR\x03hit\x12\x16\n" +
 	"\x06source\x18\a \x01(\fR\x06source\x12\x14\n" +
 	"\x05value\x18\b \x01(\fR\x05value\x12\x0e\n" +
@@ -1202,7 +1192,7 @@ const file_gocache_proto_rawDesc = "" +
 	"\bno_store\x18\x12 \x01(\bR\anoStore\x12\x12\n" +
 	"\x04life\x18\x13 \x01(\fR\x04life\x12\x18\n" +
 	"\aprivate\x18\x14 \x01(\bR\aprivate\x12\x1e\n" +
-	"\vload_age_us\x18\x15 \x01(\x04R\tloadAgeUs\"\xeb\x04\n" +
+	"\vload_age_us\x18\x15 \x01(\x04R\tloadAgeUsJ\x04\b\x05\x10\x06\"\xeb\x04\n" +
 	"\aRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x0e\n" +
 	"\x02op\x18\x02 \x01(\rR\x02op\x12\x14\n" +

@@ -184,7 +184,7 @@ func readValue(reply *http.Response, r wire.Request) (wire.Response, error) {
 	if err != nil {
 		return wire.Response{}, fmt.Errorf("failed to read the value: %w", err)
 	}
-	return wire.Response{Value: value, TTL: ttl, Flags: flags, Touched: touched, Version: v, MinuteQPS: rate(reply.Header)}, nil
+	return wire.Response{Value: value, TTL: ttl, Flags: flags, Touched: touched, Version: v}, nil
 }
 
 // readOrdered reads the reply to an Order, which is a message Reply whatever its code.
@@ -195,15 +195,6 @@ func readOrdered(reply *http.Response, r wire.Request) (wire.Response, error) {
 	}
 	resp, _, err := wire.ParseReplyTo(body)
 	return resp, err
-}
-
-// rate returns the rate at which members ask for the key, or 0 if it is missing or invalid.
-func rate(h http.Header) float64 {
-	qps, err := strconv.ParseFloat(h.Get(wire.HeaderQPS), 64)
-	if err != nil {
-		return 0
-	}
-	return wire.Plausible(qps)
 }
 
 func readMany(reply *http.Response, r wire.Request) (wire.Response, error) {

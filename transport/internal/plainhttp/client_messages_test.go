@@ -3,7 +3,6 @@ package plainhttp_test
 import (
 	"bufio"
 	"bytes"
-	"math"
 	"net/http"
 	"testing"
 
@@ -16,7 +15,7 @@ const rawType = "Content-Type: application/octet-stream\r\n"
 func FuzzReadReply(f *testing.F) {
 	for _, text := range []string{
 		"HTTP/1.1 200 OK\r\n" + rawType + "Content-Length: 2\r\nGocache-Ttl: 5\r\n\r\nhi",
-		"HTTP/1.1 200 OK\r\n" + rawType + "Transfer-Encoding: chunked\r\nGocache-Qps: NaN\r\n\r\n2\r\nhi\r\n0\r\n\r\n",
+		"HTTP/1.1 200 OK\r\n" + rawType + "Transfer-Encoding: chunked\r\n\r\n2\r\nhi\r\n0\r\n\r\n",
 		"HTTP/1.1 404 No\r\nGocache-Error: not-found\r\nContent-Length: 4\r\n\r\nwhy\n",
 		"HTTP/1.1 204 No\r\n\r\n", "HTTP/1.1 101 No\r\n\r\n",
 	} {
@@ -39,8 +38,6 @@ func FuzzReadReply(f *testing.F) {
 			t.Fatalf("status %d was taken for success", reply.StatusCode)
 		case len(resp.Value) > limit || len(resp.Text) > wire.MaxErrorText+1 || resp.TTL < 0:
 			t.Fatalf("%d bytes, %d of text, %v", len(resp.Value), len(resp.Text), resp.TTL)
-		case !(resp.MinuteQPS >= 0) || math.IsInf(resp.MinuteQPS, 0):
-			t.Fatalf("a rate of %v", resp.MinuteQPS)
 		}
 	})
 }

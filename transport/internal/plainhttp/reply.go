@@ -141,10 +141,6 @@ func (s *Server) describeValue(f *fields, req wire.Request, resp wire.Response, 
 	if resp.TTL > 0 {
 		f.setNumber(fieldTTL, uint64(wire.CeilMillis(resp.TTL)))
 	}
-	if resp.MinuteQPS > 0 {
-		f.begin(fieldQPS)
-		f.text = strconv.AppendFloat(f.text, resp.MinuteQPS, 'g', 4, 64)
-	}
 	if resp.Flags > 0 {
 		f.setNumber(fieldFlags, uint64(resp.Flags))
 	}
@@ -226,7 +222,6 @@ type fieldName uint8
 const (
 	fieldType fieldName = iota
 	fieldTTL
-	fieldQPS
 	fieldFlags
 	fieldTouched
 	fieldVersion
@@ -240,7 +235,7 @@ const (
 )
 
 var fieldNames = [numFields]string{
-	fieldType: "Content-Type", fieldTTL: wire.HeaderTTL, fieldQPS: wire.HeaderQPS, fieldFlags: wire.HeaderFlags, fieldVersion: wire.HeaderVersion,
+	fieldType: "Content-Type", fieldTTL: wire.HeaderTTL, fieldFlags: wire.HeaderFlags, fieldVersion: wire.HeaderVersion,
 	fieldOptions: "X-Content-Type-Options", fieldVary: "Vary", fieldCacheControl: "Cache-Control", fieldCacheStatus: "Cache-Status",
 	fieldTouched: wire.HeaderTouched, fieldETag: "Etag", fieldLength: "Content-Length",
 }

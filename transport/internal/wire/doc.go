@@ -179,8 +179,6 @@
 //   - Gocache-Touched is as in a request.
 //   - Gocache-Life answers gocache-stale. It is the life of a value that expires, in hex, and
 //     replaces Gocache-Ttl and the flags.
-//   - Gocache-Qps says how often members ask for the key, per second. On a static list, the asker
-//     keeps a copy for a moment if this is 10 or more.
 //   - Gocache-Loan says that the value is lent. It is twice the epoch, plus 1 if the reply renews
 //     the lease.
 //   - Gocache-Waited says for how many microseconds after the request's arrival the answer was

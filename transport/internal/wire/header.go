@@ -22,7 +22,6 @@ const (
 	HeaderView    = "Gocache-View"    // Request.View; absent: 0
 	HeaderFlags   = "Gocache-Flags"   // the flags of a value; absent: 0
 	HeaderTouched = "Gocache-Touched" // how far the version is above the CAS number; absent: 0
-	HeaderQPS     = "Gocache-Qps"     // how often members ask for the key, per second
 	HeaderError   = "Gocache-Error"   // the name of a Code
 	HeaderAuth    = "Gocache-Auth"    // the signature: see package auth
 

@@ -292,7 +292,6 @@ const (
 	replyText    = 2<<3 | protofield.Delimited
 	replyTTL     = 3<<3 | protofield.Varint
 	replyVersion = 4<<3 | protofield.Fixed64
-	replyQPS     = 5<<3 | protofield.Fixed64
 	replyHit     = 6<<3 | protofield.Varint
 	replySource  = 7<<3 | protofield.Delimited
 	replyValue   = 8<<3 | protofield.Delimited
@@ -339,7 +338,6 @@ func appendReplyHead(b []byte, resp *Response, peer bool) []byte {
 	if resp.TTL > 0 {
 		b = protofield.AppendVarint(b, replyTTL, uint64(CeilMillis(resp.TTL)))
 	}
-	b = protofield.AppendFixed(b, replyQPS, math.Float64bits(resp.MinuteQPS))
 	b = protofield.AppendNumber(b, replyFlags, uint64(resp.Flags))
 	if peer {
 		b = protofield.AppendFixed(b, replyVersion, resp.Version)
@@ -378,10 +376,6 @@ func (r *Response) parse(b []byte) error {
 		// Most items of a GetMany have only these fields.
 		if len(b) >= 9 {
 			switch protofield.Tag(b[0]) {
-			case replyQPS:
-				r.MinuteQPS = Plausible(math.Float64frombits(binary.LittleEndian.Uint64(b[1:])))
-				b = b[9:]
-				continue
 			case replyVersion:
 				r.Version = binary.LittleEndian.Uint64(b[1:])
 				b = b[9:]
@@ -443,8 +437,6 @@ func (r *Response) set(f *protofield.Field) {
 		r.TTL = millisDuration(f.Number)
 	case replyVersion:
 		r.Version = f.Number
-	case replyQPS:
-		r.MinuteQPS = Plausible(math.Float64frombits(f.Number))
 	case replyHit:
 		r.Hit = f.Number != 0
 	case replySource:
@@ -484,12 +476,4 @@ func codeNumber(n uint64) Code {
 		return Internal
 	}
 	return Code(n)
-}
-
-// Plausible returns qps, or 0 if it is not a positive number.
-func Plausible(qps float64) float64 {
-	if !(qps > 0) || math.IsInf(qps, 0) {
-		return 0
-	}
-	return qps
 }

@@ -22,7 +22,7 @@ var (
 		Op: wire.Set, Group: "scores", Key: "Tom\x00", Value: []byte("630"), TTL: time.Minute, Peer: true, Version: 1795159980123456789,
 	}
 	aTracedRequest = wire.Request{Group: "scores", Key: "Tom", Peer: true, Trace: someTrace}
-	aReply         = wire.Response{Value: []byte("630"), TTL: time.Second, Version: 7, MinuteQPS: 2.5, Hit: true, Source: "local"}
+	aReply         = wire.Response{Value: []byte("630"), TTL: time.Second, Version: 7, Hit: true, Source: "local"}
 
 	aBorrowingRequest = wire.Request{Group: "scores", Key: "Tom", Peer: true, Sender: 7, Wants: 1 << 63}
 	aLoan             = wire.Response{Value: []byte("630"), Loan: 300, Waited: time.Millisecond}
@@ -108,7 +108,7 @@ func FuzzRequestMessage(f *testing.F) {
 // TestMessagesMatchProtocol compares the hand-written encoding with the generated one.
 func TestMessagesMatchProtocol(t *testing.T) {
 	items := []wire.Response{
-		{Value: []byte("v"), TTL: time.Second, Version: 7, MinuteQPS: 2.5},
+		{Value: []byte("v"), TTL: time.Second, Version: 7},
 		{Code: wire.Omitted, Text: "why", Hit: true, Source: "local"},
 	}
 	var got pb.Replies
@@ -117,7 +117,7 @@ func TestMessagesMatchProtocol(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := &pb.Replies{Items: []*pb.Reply{
-		{Value: []byte("v"), TtlMs: 1000, Version: 7, MinuteQps: 2.5},
+		{Value: []byte("v"), TtlMs: 1000, Version: 7},
 		{Code: uint32(pb.Code_OMITTED), Text: []byte("why"), Hit: true, Source: []byte("local")},
 	}}
 	if !proto.Equal(&got, want) {
@@ -165,7 +165,7 @@ func FuzzUpdate(f *testing.F) {
 }
 
 func FuzzReplies(f *testing.F) {
-	f.Add(wire.AppendReplies(nil, []wire.Response{{Value: []byte("v"), TTL: time.Hour, MinuteQPS: 1}, {Code: 3}}, true))
+	f.Add(wire.AppendReplies(nil, []wire.Response{{Value: []byte("v"), TTL: time.Hour}, {Code: 3}}, true))
 	f.Add(wire.AppendReplies(nil, []wire.Response{aLoan, {Loan: math.MaxUint64}, {Loan: 1}}, true))
 	f.Add([]byte{0x0a, 0x03, 0x18, 0xff, 0x01})
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -176,7 +176,7 @@ func FuzzReplies(f *testing.F) {
 			t.Fatalf("refused: %v", ours)
 		}
 		for i := range got {
-			if theirs == nil && !bytes.Equal(got[i].Value, want.Items[i].Value) || got[i].TTL < 0 || !(got[i].MinuteQPS >= 0) {
+			if theirs == nil && !bytes.Equal(got[i].Value, want.Items[i].Value) || got[i].TTL < 0 {
 				t.Fatalf("read %+v for %v", got[i], want.Items[i])
 			}
 			if theirs == nil && !isLoanOf(got[i], want.Items[i]) {
@@ -194,7 +194,7 @@ func isLoanOf(got wire.Response, want *pb.Reply) bool {
 func TestTheLongestItemIsWithinTheLimits(t *testing.T) {
 	longest := wire.Response{
 		Code: wire.Origin, Text: strings.Repeat("x", 2*wire.MaxErrorText), Source: "origin",
-		Value: make([]byte, 4<<20), TTL: math.MaxInt64, MinuteQPS: 1,
+		Value: make([]byte, 4<<20), TTL: math.MaxInt64,
 		Flags: math.MaxUint32, Touched: math.MaxUint32, Version: 1, Clock: 1,
 		Loan: math.MaxUint64, Waited: math.MaxInt64, Life: strings.Repeat("x", wire.MaxLife),
 	}
@@ -224,7 +224,7 @@ func TestALoanTakesNoAllocation(t *testing.T) {
 func BenchmarkReplies(b *testing.B) {
 	items := make([]wire.Response, 100)
 	for i := range items {
-		items[i] = wire.Response{Value: make([]byte, 100), Version: 1 << 60, MinuteQPS: 3, Loan: 3}
+		items[i] = wire.Response{Value: make([]byte, 100), Version: 1 << 60, Loan: 3}
 	}
 	message := wire.AppendReplies(nil, items, true)
 	b.Run("append", func(b *testing.B) {
@@ -279,7 +279,7 @@ func TestFramesMatchProtocol(t *testing.T) {
 			Id: 9, Group: []byte("scores"), Key: []byte("Tom"), Peer: true, Trace: []byte(someTrace),
 		}},
 		{appendReply(nil, 9, aReply, true), pb.Kind_REPLY, &reply, &pb.Reply{
-			Id: 9, TtlMs: 1000, Version: 7, MinuteQps: 2.5, Value: []byte("630"),
+			Id: 9, TtlMs: 1000, Version: 7, Value: []byte("630"),
 		}},
 		{appendRequest(nil, 9, aBorrowingRequest, 0), pb.Kind_REQUEST, &pb.Request{}, &pb.Request{
 			Id: 9, Group: []byte("scores"), Key: []byte("Tom"), Peer: true, Sender: 7, Wants: 1 << 63,

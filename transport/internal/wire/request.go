@@ -207,10 +207,6 @@ type Response struct {
 	// for an Update.
 	Version uint64
 
-	// MinuteQPS is the rate at which members currently ask for the key, in queries per second. It
-	// is 0 if the rate is not known.
-	MinuteQPS float64
-
 	// Clock is the reading of the member's own clock in the reply to an Order: see Change.Expires.
 	// It is 0 if the request was refused before the Handler got it.
 	Clock uint64
