@@ -2,6 +2,7 @@ package integration_test
 
 import (
 	"context"
+	"math/rand/v2"
 	"slices"
 	"strconv"
 	"strings"
@@ -318,16 +319,16 @@ func TestPlannedChangesUnderLoadDelayNoCall(t *testing.T) {
 		f := newFleet(s, 3, time.Millisecond, map[string]node.GroupConfig{"scores": {Load: o.load}, "counters": {Replicas: 2}})
 		mustEcho(t, f.pods()[0].group("scores"), keys)
 		var calls slowest
-		var increments atomic.Int64
+		var increments [8]atomic.Int64 // the writes of a single counter would queue
 		stop := every(5*time.Millisecond, func() {
 			defer calls.noteSince(time.Now())
-			key := anyOf(keys)
+			key, counter := anyOf(keys), rand.N(len(increments))
 			f.call("scores", func(g *node.Group) { wantGet(t, g, key, key) })
 			f.call("counters", func(g *node.Group) {
-				if _, err := g.Update(t.Context(), "count", count(1)); err != nil {
+				if _, err := g.Update(t.Context(), keys[counter], count(1)); err != nil {
 					t.Error(err)
 				}
-				increments.Add(1)
+				increments[counter].Add(1)
 			})
 		})
 		leave := func(pods ...*pod) {
@@ -344,7 +345,9 @@ func TestPlannedChangesUnderLoadDelayNoCall(t *testing.T) {
 		leave(f.pods()[1:]...)
 		stop()
 		wantLoads(t, o, int64(len(keys)), 0, f.pods()[0].group("scores"), keys)
-		mustGet(t, f.pods()[0].group("counters"), "count", strconv.FormatInt(increments.Load(), 10))
+		for i := range increments {
+			mustGet(t, f.pods()[0].group("counters"), keys[i], strconv.FormatInt(increments[i].Load(), 10))
+		}
 		if calls.took > 250*time.Millisecond {
 			t.Errorf("the slowest calls took %v", calls.took)
 		}

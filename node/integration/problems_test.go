@@ -425,8 +425,12 @@ func TestProblemsSayWhyThereIsNoQuorum(t *testing.T) {
 		// Gossip still lists the other member for a while, but it grants no lease.
 		s.delayRequestsTo(other, time.Minute)
 		waitFor(t, "the quorum is lost", func() bool { return n.Stats().NoQuorum })
-		want.Message, want.Remedy = "waiting for m2", "members forget"
-		wantClusterProblem(t, n, want)
+		isWanted := func(p node.Problem) bool {
+			return p.Kind == want.Kind && strings.Contains(p.Message, "waiting for m2") && strings.Contains(p.Remedy, "members forget")
+		}
+		if got := n.Stats().Problems; !slices.ContainsFunc(got, isWanted) { // it may also count as unreachable
+			t.Errorf("got the problems %+v, want one that waits for m2", got)
+		}
 	})
 }
 
