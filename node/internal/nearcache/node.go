@@ -121,6 +121,14 @@ func (n *Node) SetMembers(self ID, others []Member) {
 	n.members.Store(next)
 }
 
+// Release ends the lease of a borrower that serves no copy any more, so that no write waits for it.
+// It does not block.
+func (n *Node) Release(id ID) {
+	if b := n.members.Load().borrowers[id]; b != nil {
+		n.cfg.Tasks.Go(b.release)
+	}
+}
+
 // add registers m as a lender and as a borrower, in the first free slot.
 func (all *members) add(n *Node, m Member) {
 	slot := slices.Index(all.bySlot, nil)
