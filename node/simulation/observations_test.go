@@ -196,7 +196,8 @@ func (s *simulation) noteExclusionLocked(id, process uint64, isFenced bool) {
 	}
 	p.excluded, p.losses = append(p.excluded, id), append(p.losses, loss{now, s.members[i], allGroups, s.inTerms(2 * time.Second)})
 	isCause := func(t *trouble) bool { return t.delays() && !t.harmless && t.during(p.from-s.notice, now) }
-	if p.split == none && !slices.ContainsFunc(s.troubles, isCause) {
+	mayLackTime := s.members[i].ending.Load() && !s.graceful // for its leave
+	if p.split == none && !mayLackTime && !slices.ContainsFunc(s.troubles, isCause) {
 		s.broken("at %.4f, %s was excluded without a fault", now.Seconds(), s.members[i].name)
 	}
 }
