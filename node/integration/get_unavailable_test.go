@@ -56,6 +56,25 @@ func TestGetAsksAnOwnerThatHasJustRecovered(t *testing.T) {
 	})
 }
 
+// The breakers of the member that was cut off would wait for seconds before their next probes.
+func TestGetsSucceedAsSoonAsAMemberIsBack(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		all, keys := s.onHosts(3, twoReplicas), testKeys(30)
+		s.isolateMachines(2)
+		for range 20 {
+			inParallel(keys, func(key string) { _, _ = all[2].g.Get(t.Context(), key) })
+			time.Sleep(time.Second)
+		}
+		s.isolateMachines()
+		nodetest.WaitAgreed(t, all[0].Node, all[1].Node, all[2].Node)
+		inParallel(keys, func(key string) {
+			if _, err := all[2].g.Get(t.Context(), key); !errors.Is(err, node.ErrNotFound) {
+				t.Errorf("Get: %v, want ErrNotFound", err)
+			}
+		})
+	})
+}
+
 func TestGetReportsNoFalseMissWhileMajorityStalls(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, stoppers := s.startStoppable(3)

@@ -46,7 +46,8 @@ func TestAFullDiskCostsOnlyTheValuesThatDoNotFit(t *testing.T) {
 			all[1].wantLogged(c.says)
 			startAll(all...)
 			time.Sleep(10 * time.Second)
-			if found, _ := all[0].g.GetMany(t.Context(), keys); len(found) < 300 || len(found) == len(keys) {
+			// If both leave at once, one may get a batch of entries before it is seen to leave.
+			if found, _ := all[0].g.GetMany(t.Context(), keys); len(found) < 150 || len(found) == len(keys) {
 				t.Errorf("%d values are back with a disk of %s, want about half; a log:\n%s", len(found), c.disk, all[1].logs)
 			}
 		})

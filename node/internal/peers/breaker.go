@@ -72,6 +72,13 @@ func (b *breaker) hurry() {
 	b.until = time.Time{}
 }
 
+// hasClosedSince reports whether the breaker has closed at or after a time, and still is.
+func (b *breaker) hasClosedSince(t time.Time) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return !b.open.Load() && !b.closed.Before(t)
+}
+
 // succeeded notes a reply, and reports whether it has closed the breaker.
 func (b *breaker) succeeded() bool {
 	b.replies.Add(1)
