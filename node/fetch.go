@@ -85,8 +85,8 @@ func (f *fetch) findCopy(ctx context.Context) bool {
 	return true
 }
 
-// nextHolder returns the next holder to ask, or peers.Self if this node is the owner or none is left.
-// If the holder after that is on another member, it is returned too, for hedging.
+// nextHolder returns the next holder to ask, or peers.Self if this node is the owner or none is
+// left. If the holder after that is on another member, it is returned too, for hedging.
 func (f *fetch) nextHolder() (holder, replica *peers.Peer) {
 	var few [4]*peers.Peer
 	holders := holdersToAsk(f.view, few[:0], f.Hash)
@@ -113,8 +113,8 @@ func holdersToAsk(v *peers.View, dst []*peers.Peer, hash uint64) []*peers.Peer {
 }
 
 // passOver advances past a holder that gave no usable reply. If the keys have moved, the fetch
-// restarts on the current view. In a group with an origin, it skips the remaining holders once isLate
-// is true, so that the local load has enough time.
+// restarts on the current view. In a group with an origin, it skips the remaining holders once
+// isLate is true, so that the local load has enough time.
 func (f *fetch) passOver(why step) {
 	g := f.group
 	f.passed++
@@ -198,9 +198,9 @@ type visit struct {
 	reply   message.GetReply
 }
 
-// askHolder queries one holder. It returns accept if the fetch has its outcome, and tryNextHolder if
-// the holder gave no usable reply. It returns awaitRing if it has waited for the views to agree, and
-// the fetch must restart. Each reason to ask again applies only once.
+// askHolder queries one holder. It returns accept if the fetch has its outcome, and tryNextHolder
+// if the holder gave no usable reply. It returns awaitRing if it has waited for the views to agree,
+// and the fetch must restart. Each reason to ask again applies only once.
 func (f *fetch) askHolder(ctx context.Context, holder, replica *peers.Peer) step {
 	g := f.group
 	v := visit{allowNonOwner: f.passed > 0, deadline: callerEnd(ctx, f.Deadline)}
@@ -334,8 +334,8 @@ type exchange struct {
 
 // nextStep decides what a fetch does after a reply: accept it, retry, wait, or fail over.
 //
-// A holder has all acknowledged writes of its keys. So its reply is current even if this member knows
-// of a newer write, which is then concurrent with the Get, or has failed.
+// A holder has all acknowledged writes of its keys. So its reply is current even if this member
+// knows of a newer write, which is then concurrent with the Get, or has failed.
 func nextStep(x exchange) step {
 	switch {
 	case x.cutShort: // callers that share the fetch must not get the first caller's timeout
@@ -408,8 +408,8 @@ func (g *Group) takeReply(b *nearcache.Borrowing, key string, reply *message.Get
 }
 
 // awaitSameRing is called after a member has declined a Get because, in its view, it does not own
-// the key. All members soon have the same view, so awaitSameRing waits briefly and returns true, and
-// the fetch restarts. It returns false if that has taken too long.
+// the key. All members soon have the same view, so awaitSameRing waits briefly and returns true,
+// and the fetch restarts. It returns false if that has taken too long.
 func (f *fetch) awaitSameRing(ctx context.Context) bool {
 	g := f.group
 	f.declined = cmp.Or(f.declined, time.Now())

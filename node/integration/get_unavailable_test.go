@@ -35,7 +35,8 @@ func awaitValue(t *testing.T, g *node.Group, key string) {
 	})
 }
 
-// The Get finds the owner's circuit breaker open, and its probe closes that while it asks the replica.
+// The Get finds the owner's circuit breaker open, and its probe closes that while it asks the
+// replica.
 func TestGetAsksAnOwnerThatHasJustRecovered(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, stoppers := s.startStoppable(3)
