@@ -12,7 +12,9 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/internal/inspect"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
@@ -169,6 +171,23 @@ func TestParkedEntriesAreDroppedIfWritesMayBeUnknown(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestCrashDuringTheReturnOfParkedEntriesFailsNoLaterGet(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		all := s.onHosts(4, node.GroupConfig{Replicas: 2})
+		all[0].fill(testKeys(100))
+		s.isolateMachines(3)
+		time.Sleep(excludedWithin)
+		s.net.Shape(func(simnet.Path) simnet.Link { return simnet.Link{Delay: 10 * time.Millisecond} })
+		s.isolateMachines()
+		for !inspect.Of(all[3].g).View().IsRestoring() {
+			time.Sleep(5 * time.Millisecond)
+		}
+		all[1].Close()
+		nodetest.WaitAgreed(t, all[0].Node, all[2].Node, all[3].Node)
+		all[3].wantFound(testKeys(300)[100:], 0)
+	})
 }
 
 func TestParkedEntriesReturnToANewClusterOnlyWithUncleanRecovery(t *testing.T) {

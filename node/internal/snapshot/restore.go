@@ -260,11 +260,11 @@ func (r *restore) awaitMembers(ctx context.Context, k *Keeper) error {
 			continue
 		}
 		r.showAnswers(ctx, err)
+		r.allAreIn.Store(err == nil) // a member may have gone since the last attempt
 		switch {
 		case r.section.Entries == 0 && (slices.ContainsFunc(answers, (*pb.Answer).GetWentOn) || time.Since(began) > patience):
 			return nil
 		case err == nil:
-			r.allAreIn.Store(true)
 			r.waitUntil.Store(now() + int64(patience+handoff.TimeFor(k.Store.Raw.MaxBytes())))
 			return nil
 		case r.isFinal(ctx, err):
