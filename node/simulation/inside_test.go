@@ -101,7 +101,7 @@ func checkKey(all []inside, key string) error {
 		case kind == inspect.None, waits:
 		case kind == inspect.Leased && (lender != owner.ID || !owner.Revokes(key, m.ID)):
 			return fmt.Errorf("%s may serve a copy, which its owner %s would not revoke", m.name, owner.name)
-		case kind != inspect.Leased && !slices.Contains(owner.Tells(key), m.name):
+		case kind != inspect.Leased && !slices.Contains(owner.Tells(key), m.Self().Name):
 			return fmt.Errorf("%s may serve it (as a holder: %v), and its owner %s would not tell it of a write",
 				m.name, kind == inspect.Held, owner.name)
 		}

@@ -42,7 +42,7 @@ type period struct {
 	from, until time.Duration
 	tag         uint64 // of its first view
 	members     []*member
-	rings       map[string]ring // of its first view, by group
+	rings       map[string][]ring // of each view that was seen, by group
 
 	losses   []loss
 	excluded []uint64 // the identities that are among the losses
@@ -57,21 +57,38 @@ type ring struct {
 	of   *member
 }
 
-// holders returns the holders of a key at the start of the period, and the size of its ring.
+// holders returns the members that have held a key in all views of the period, and the size of its
+// first ring. With zones, the exclusion of one holder can move the key away from the others too.
 func (p *period) holders(k subject) (holders []*member, ringSize int) {
-	r, ok := p.rings[k.group]
-	if !ok {
+	rings := p.rings[k.group]
+	if len(rings) == 0 {
 		return nil, 0
 	}
-	for _, peer := range r.view.First(r.hash(k.key), k.replicas) {
-		isPeer := func(m *member) bool {
-			return (peer.IsSelf() && m == r.of) || (!peer.IsSelf() && m.observed.process == peer.Process)
-		}
-		if i := slices.IndexFunc(p.members, isPeer); i >= 0 {
-			holders = append(holders, p.members[i])
+	for _, m := range p.members {
+		if !slices.ContainsFunc(rings, func(r ring) bool { return !r.assigns(k, m) }) {
+			holders = append(holders, m)
 		}
 	}
-	return holders, r.view.Ring.Len()
+	return holders, rings[0].view.Ring.Len()
+}
+
+func (r ring) assigns(k subject, to *member) bool {
+	return slices.ContainsFunc(r.view.First(r.hash(k.key), k.replicas), func(peer *peers.Peer) bool {
+		return (peer.IsSelf() && to == r.of) || (!peer.IsSelf() && to.observed.process == peer.Process)
+	})
+}
+
+// noteRings adds a member's ring of each group.
+func (p *period) noteRings(m *member, groups []string) {
+	if p.rings == nil {
+		p.rings = make(map[string][]ring)
+	}
+	for _, name := range groups {
+		if g, ok := m.Group(name); ok {
+			inside := inspect.Of(g)
+			p.rings[name] = append(p.rings[name], ring{inside.View(), inside.Hash, m})
+		}
+	}
 }
 
 // loss says that the entries of a member may be gone.
@@ -143,6 +160,9 @@ func (s *simulation) observeViewLocked(m *member) {
 	o.view = v
 	if v.IsMember {
 		o.served = v.Agreed.Last()
+	}
+	if v.IsMember && v.Tag != old.Tag && slices.Contains(s.period().members, m) {
+		s.period().noteRings(m, s.groupNames())
 	}
 	if v.Tag != old.Tag || v.IsOpen != old.IsOpen || v.ID != old.ID {
 		s.timeline.add(s, "    %s has %s", m.name, m.describeView())
@@ -262,14 +282,9 @@ func (s *simulation) noteAgreement() {
 	if !isAgreed || p.tag == healthy[0].authority.View().Tag || (len(p.losses) > 0 && now < p.losses[len(p.losses)-1].at+inspectEvery) {
 		return
 	}
-	next := &period{from: now, until: ongoing, tag: healthy[0].authority.View().Tag, members: healthy, rings: make(map[string]ring)}
+	next := &period{from: now, until: ongoing, tag: healthy[0].authority.View().Tag, members: healthy}
 	for _, m := range healthy {
-		for _, name := range s.groupNames() {
-			if g, ok := m.Group(name); ok {
-				inside := inspect.Of(g)
-				next.rings[name] = ring{inside.View(), inside.Hash, m}
-			}
-		}
+		next.noteRings(m, s.groupNames())
 	}
 	p.until, s.periods = now, append(s.periods, next)
 }
