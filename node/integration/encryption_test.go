@@ -337,7 +337,7 @@ func TestEncryptionFollowsARestartOnAStaticList(t *testing.T) {
 func (c *proxiedCluster) restartBehindItsProxy(m *proxiedMember, setting node.Encryption) *proxiedMember {
 	c.check(errors.Join(m.Close(), m.proxy.Close()))
 	c.members = c.members[:len(c.members)-1]
-	synctest.Wait()
+	settle()
 	return c.add(m.name, setting, func(cfg *node.Config) { cfg.Advertise = m.Self().HTTPAddr })
 }
 

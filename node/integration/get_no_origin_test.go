@@ -73,7 +73,7 @@ func TestGetWithoutOriginFindsConcurrentSet(t *testing.T) {
 			v, err := g.Get(t.Context(), key)
 			got <- fmt.Sprint(v.String(), err)
 		}()
-		synctest.Wait() // until the peer is asked
+		settle() // until the peer is asked
 		set := make(chan error)
 		go func() { set <- g.Set(t.Context(), key, node.Value{Data: []byte("new")}) }()
 		time.Sleep(300 * time.Millisecond)

@@ -408,7 +408,7 @@ func TestGetDoesNotRefreshAWrittenValueBeforeItsTTL(t *testing.T) {
 		for _, key := range keys {
 			mustBorrow(t, groups[1], key, "1")
 		}
-		for range 990 {
+		for began := time.Now(); time.Since(began) < 9900*time.Millisecond; {
 			time.Sleep(10 * time.Millisecond)
 			for _, key := range keys {
 				mustGet(t, groups[0], key, "1")

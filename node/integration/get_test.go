@@ -245,7 +245,7 @@ func TestGetLoadsOnceUnderConstantRemovals(t *testing.T) {
 		})
 		began := time.Now()
 		wantGet(t, groups[1], key, key)
-		if answered.Store(true); time.Since(began) > time.Second || o.calls.Load() > 6 {
+		if answered.Store(true); time.Since(began) > time.Second+moment || o.calls.Load() > 6 {
 			t.Errorf("it took %v and %d loads", time.Since(began), o.calls.Load())
 		}
 		remover.Wait()

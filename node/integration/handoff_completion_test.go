@@ -13,7 +13,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/p2pcache/p2pcache/internal/testenv"
@@ -110,7 +109,7 @@ func (c *replicated) incomplete() string {
 func (c *replicated) awaitComplete(after string) {
 	c.t.Helper()
 	began := time.Now()
-	for synctest.Wait(); c.incomplete() != ""; synctest.Wait() {
+	for settle(); c.incomplete() != ""; settle() {
 		if time.Sleep(5 * time.Millisecond); time.Since(began) > time.Minute {
 			c.t.Fatalf("after %s, %s for ever", after, c.incomplete())
 		}

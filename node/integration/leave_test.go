@@ -11,7 +11,6 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -233,7 +232,7 @@ func TestLeaveDoesNotWarnOfExpiredEntries(t *testing.T) {
 		})
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{TTL: time.Second, HotTTL: -1})
 		mustSetAll(t, groups[0], ownedBy(nodes[0], "scores", 200), "v")
-		synctest.Wait() // for the lines that are still queued
+		settle() // for the lines that are still queued
 		logs.Reset()
 		slow.stop()
 		time.AfterFunc(1500*time.Millisecond, slow.resume)

@@ -10,7 +10,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -120,7 +119,7 @@ func (p *pods) set(a access, members ...int) {
 }
 
 func (p *pods) allCalls() (sum int64) {
-	synctest.Wait()
+	settle()
 	for i := range p.calls {
 		sum += p.calls[i].Load()
 	}
@@ -158,7 +157,7 @@ func (p *pods) breakLast() {
 
 func (p *pods) wantBroken(members ...int) {
 	p.t.Helper()
-	synctest.Wait()
+	settle()
 	for i, g := range p.groups {
 		if got := g.Stats().OriginBroken; got != slices.Contains(members, i) {
 			p.t.Errorf("OriginBroken is %v on member %d", got, i)
@@ -315,7 +314,7 @@ func TestDelegationRescuesGetsFromHungOrigin(t *testing.T) {
 		callers.Wait()
 		p.wantBroken(3)
 		began := time.Now()
-		if failed := p.failures(10, 0, 3); failed > 0 || time.Since(began) > 0 {
+		if failed := p.failures(10, 0, 3); failed > 0 || time.Since(began) > moment {
 			t.Errorf("later, %d Gets have failed, and they took %v", failed, time.Since(began))
 		}
 		if err := p.groups[3].Close(); err != nil || time.Since(began) > 3*time.Second {
@@ -418,7 +417,7 @@ func TestDelegatedLoadsKeepWhatALoaderSets(t *testing.T) {
 		p.answer = func(ctx context.Context, _ int, key string) (node.Value, error) { return answer(ctx, key) }
 		get := func(key string, load node.Loader) (node.Value, error) {
 			answer = load
-			defer synctest.Wait()
+			defer settle()
 			return p.groups[3].Get(node.WithHint(t.Context(), 7), key)
 		}
 		key := p.newKey(3)
@@ -516,7 +515,7 @@ func TestDelegatedLoadsRefreshValues(t *testing.T) {
 		state.Store(1)
 		time.Sleep(1500 * time.Millisecond)
 		mustGet(t, p.groups[0], key, "0")
-		synctest.Wait()
+		settle()
 		mustGet(t, p.groups[0], key, "1")
 	})
 }

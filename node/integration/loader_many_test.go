@@ -190,7 +190,7 @@ func TestCallerMayCancelDuringFailoverLoad(t *testing.T) {
 				t.Errorf("got %v, want that the caller has left", err)
 			}
 			cancel()
-			synctest.Wait()
+			settle()
 		}
 	})
 }

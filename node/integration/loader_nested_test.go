@@ -93,7 +93,7 @@ func TestAKeyDoesNotWaitForTheOthersOfItsBatch(t *testing.T) {
 		time.Sleep(time.Minute)
 		var all sync.WaitGroup
 		all.Go(func() { wantMany(t, g, keys) })
-		synctest.Wait()
+		settle()
 		began := time.Now()
 		wantGet(t, g, keys[1], keys[1])
 		if wantMany(t, g, keys[2:]); time.Since(began) > 100*time.Millisecond {

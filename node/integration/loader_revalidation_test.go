@@ -244,14 +244,14 @@ func TestUncacheableLoadDropsOldValueEverywhere(t *testing.T) {
 					for _, g := range groups {
 						g.GetMany(t.Context(), keys)
 					}
-					synctest.Wait()
+					settle()
 					if r.changed.Store(true); strings.HasPrefix(how, "evicted") {
 						evict(groups[0], keys...)
 						groups[0].GetMany(t.Context(), keys)
 					} else {
 						time.Sleep(2 * time.Minute)
 						groups[0].GetMany(t.Context(), keys)
-						synctest.Wait()
+						settle()
 					}
 					wantNoneHeld(t, groups, keys)
 				})
@@ -272,7 +272,7 @@ func TestAReplicaDropsItsValueIfTheNextOneIsTooLargeForIt(t *testing.T) {
 		time.Sleep(2 * time.Minute)
 		r.changed.Store(true)
 		mustGet(t, groups[0], keys[0], "old")
-		synctest.Wait()
+		settle()
 		wantNoneHeld(t, groups, keys)
 	})
 }
@@ -285,7 +285,7 @@ func TestMissingKeysCostStoppedReplicaNothing(t *testing.T) {
 		keys := ownedBy(nodes[0], "scores", 3000)
 		kept, deleted := keys[0], keys[1]
 		groups[0].GetMany(t.Context(), keys[:2])
-		synctest.Wait()
+		settle()
 		evict(groups[0], deleted)
 		r.changed.Store(true)
 		stoppers[1].stop()

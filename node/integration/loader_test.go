@@ -466,14 +466,14 @@ func getConcurrently(t *testing.T, groups []*node.Group, keys []string, times in
 	for range times {
 		for _, g := range groups {
 			wg.Go(func() { note(g.Get(t.Context(), keys[0])) })
-			synctest.Wait()
+			settle()
 			wg.Go(func() {
 				values, err := g.GetMany(t.Context(), keys)
 				for _, key := range keys {
 					note(values[key], err)
 				}
 			})
-			synctest.Wait()
+			settle()
 		}
 	}
 	wg.Wait()
@@ -505,7 +505,7 @@ func TestAPrivateValueReachesOneCaller(t *testing.T) {
 					if o.issued != len(callers) {
 						t.Errorf("the origin issued %d values for %d callers", o.issued, len(callers))
 					}
-					if took := time.Since(began); took > 7*sessionLoadTime {
+					if took := time.Since(began); took > 7*sessionLoadTime+moment {
 						t.Errorf("the Gets took %v, so their loads did not run in parallel", took)
 					}
 					if n := held(groups); n > 0 {

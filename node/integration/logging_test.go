@@ -119,7 +119,7 @@ func TestOpaqueKeysAppearInNoStatisticsErrorsOrLogs(t *testing.T) {
 			}
 			g.Set(ctx, token, node.Value{Data: make([]byte, 11)})
 			g.RemovePrefix(ctx, token)
-			synctest.Wait()
+			settle()
 			for _, text := range append(shown, append(nodes[0].Stats().Problems, nodes[1].Stats().Problems...), &logged) {
 				if strings.Contains(fmt.Sprint(text), token) == isOpaque {
 					t.Errorf("with OpaqueKeys %t: %v", isOpaque, text)
@@ -227,7 +227,7 @@ func TestARefusedLoadIsLogged(t *testing.T) {
 // wantInLog must be called in a bubble.
 func wantInLog(t *testing.T, log *logBuffer, text string, times int) {
 	t.Helper()
-	synctest.Wait()
+	settle()
 	if got := strings.Count(log.String(), text); got != times {
 		t.Errorf("the log has %s %d times, want %d:\n%s", text, got, times, log)
 	}
@@ -323,7 +323,7 @@ func TestClusterShutdownIsPromptAndWarnsOnlyOfDrops(t *testing.T) {
 					time.Sleep(pause)
 				}
 				leaving.Wait()
-				synctest.Wait()
+				settle()
 				drops := strings.Count(log.String(), `"without_origin":`)
 				if drops == 0 {
 					t.Error("no member has warned of its entries")

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/p2pcache/p2pcache/internal/hook"
@@ -121,7 +120,7 @@ func TestGetDoesNotWaitLongForAWriteOfItsMember(t *testing.T) {
 		stoppers[2].stop()
 		var write sync.WaitGroup
 		write.Go(func() { mustSet(t, groups[1], key, "new") })
-		synctest.Wait()
+		settle()
 		began := time.Now()
 		if mustGet(t, groups[1], key, "old"); time.Since(began) > lease/10 {
 			t.Errorf("the Get took %v", time.Since(began))
@@ -229,7 +228,7 @@ func TestGetManyBorrowsEachKey(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, keys := s.start(3), testKeys(300)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load})
-		synctest.Wait()
+		settle()
 		wantMany(t, groups[0], keys)
 		fetched := groups[0].Stats().Gets[node.SourcePeer]
 		wantMany(t, groups[0], keys)
@@ -366,7 +365,7 @@ func TestCopyHitsAloneGetAKeyRefreshedAhead(t *testing.T) {
 		mustBorrow(t, groups[1], key, "v")
 		for range 3000 {
 			began := time.Now()
-			if mustGet(t, groups[1], key, "v"); time.Since(began) > 0 {
+			if mustGet(t, groups[1], key, "v"); time.Since(began) > moment {
 				t.Fatalf("a Get has waited for %v", time.Since(began))
 			}
 			time.Sleep(10 * time.Millisecond)

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/p2pcache/p2pcache/internal/testenv"
@@ -97,7 +96,7 @@ func TestNewMemberIsReadyUnlessItsSeedsShowAMistake(t *testing.T) {
 				n := s.memberOn(1)
 				time.Sleep(3 * time.Second) // it has founded a cluster, for lack of seeds
 				go n.Join(t.Context(), test.seeds...)
-				synctest.Wait()
+				settle()
 				wantReadiness(t, test.atOnce, 10*time.Second, n)
 				time.Sleep(5 * time.Second)
 				wantReadiness(t, test.at20s, 40*time.Second, n)
@@ -137,7 +136,7 @@ func TestReadyHoldsThroughJoinsCrashesAndShutdowns(t *testing.T) {
 			nodes = append(nodes, n)
 		}
 		go nodes[0].Leave(t.Context())
-		synctest.Wait()
+		settle()
 		wantReadiness(t, false, 0, nodes[0])
 		wantReadiness(t, true, 2*time.Second, nodes[1:]...)
 		if err := nodes[0].Ready(); !errors.Is(err, node.ErrClosed) {

@@ -25,12 +25,26 @@ type simulation struct {
 	jumps *sync.Map // the address of a node to how far its clock has jumped, as an *atomic.Int64
 }
 
+// latency is that of the simulated network. It makes a message arrive only after all members have
+// done what they can without it. Otherwise one member could finish a whole exchange while another
+// waits for the CPU, and the order of events would depend on the machine's load.
+const latency = time.Microsecond
+
+// moment is enough simulated time for a chain of messages, and less than any timer of a member.
+const moment = 200 * latency
+
+// settle lets the messages arrive that are on their way, and those that they cause.
+func settle() {
+	time.Sleep(moment)
+	synctest.Wait()
+}
+
 // simulate runs a test in a simulation.
 func simulate(t *testing.T, test func(*testing.T, simulation)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(8 * node.GossipLAN().ProbeInterval) }) // see Node.Close
-		test(t, simulation{t, simnet.New(simnet.Config{}), new(sync.Map)})
+		test(t, simulation{t, simnet.New(simnet.Config{Delay: latency}), new(sync.Map)})
 	})
 }
 

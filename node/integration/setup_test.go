@@ -12,7 +12,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
@@ -213,7 +212,7 @@ func sent(g *node.Group) map[string]uint64 {
 // mustBorrow has a member get a key, and fails unless it keeps a copy.
 func mustBorrow(t *testing.T, g *node.Group, key, want string) {
 	t.Helper()
-	synctest.Wait() // the members confirm a new group
+	settle() // the members confirm a new group
 	mustGet(t, g, key, want)
 	if held, _ := hook.Of(g).Held(key); node.Source(held.From) != node.SourceHot {
 		t.Fatalf("there is no copy of %q", key)

@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/p2pcache/p2pcache/internal/hook"
@@ -18,7 +17,7 @@ import (
 // reason. If that is empty, there must be none.
 func (m *machine) wantSnapshot(state node.SnapshotState, reason string, waitingFor ...string) node.SnapshotStatus {
 	m.s.t.Helper()
-	synctest.Wait()
+	settle()
 	got := m.g.Stats().Snapshot
 	if got.State != state || !strings.Contains(got.Reason, reason) || reason == "" && got.Reason != "" ||
 		fmt.Sprint(got.WaitingFor) != fmt.Sprint(waitingFor) || got.Since.IsZero() != (state == "") {

@@ -10,7 +10,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -127,7 +126,7 @@ func (m *machine) wantFound(keys []string, want int) {
 
 func (m *machine) wantLogged(text string) {
 	m.s.t.Helper()
-	if synctest.Wait(); strings.Count(withoutProblems(m.logs.String()), text) != 1 {
+	if settle(); strings.Count(withoutProblems(m.logs.String()), text) != 1 {
 		m.s.t.Errorf("want %q once in the log of %s:\n%s", text, m.name, m.logs)
 	}
 }
@@ -324,7 +323,7 @@ func TestSnapshotIsRestoredAfterUnwrittenGroupCloses(t *testing.T) {
 		all := s.machines(2, node.GroupConfig{})
 		keys := ownedBy(all[0].Node, "g", 20)
 		all[0].fill(keys)
-		stopAll(all...)
+		stopApart(all...)
 		all[1].start(nil)
 		all[1].g.Close()
 		all[1].g = nodetest.Group(t, []*node.Node{all[1].Node}, "g", all[1].group)[0]

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -52,7 +51,7 @@ func TestNodeReportsChangedHostAddress(t *testing.T) {
 		case <-time.After(3 * time.Second):
 			t.Error("its address is not lost when the machine has another one")
 		}
-		synctest.Wait()
+		settle()
 		if !strings.Contains(logs.String(), "must be restarted") {
 			t.Errorf("it does not say so: %s", logs.String())
 		}

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -55,7 +54,7 @@ func (c *trio) set() { _ = c.writer.g.Set(c.t.Context(), c.key, node.Value{}) }
 // wantBlame fails unless the Stats and the log of a member name another one, and only that.
 func (c *trio) wantBlame(by, of *stoppableMember, why waits.Reason) {
 	c.t.Helper()
-	synctest.Wait()
+	settle()
 	got, name := hook.Of(by.Stats()).SlowWrites, of.Self().Name
 	if len(got) != 1 || got[0].Member != name || got[0].Reason != string(why) || got[0].Longest <= waits.Long {
 		c.t.Errorf("%s has waited for %+v, want %s: %s", by.Self().Name, got, name, why)
@@ -148,7 +147,7 @@ func TestPurgeWaitsNameUnresponsiveMemberAndRemover(t *testing.T) {
 			c := s.trio(node.GroupConfig{})
 			c.third.stopFor(time.Second)
 			go removals[kind](t.Context(), c.writer.g, c.key)
-			synctest.Wait()
+			settle()
 			mustSet(t, c.owner.g, c.key, "2")
 			c.wantBlame(c.writer, c.third, waits.RemoveAll)
 			c.wantBlame(c.owner, c.writer, waits.Remover)
@@ -178,7 +177,7 @@ func TestNobodyIsBlamedForTheOriginOrForReads(t *testing.T) {
 		}})
 		c.writer.g.Remove(t.Context(), c.key)
 		go c.writer.g.Get(t.Context(), c.key)
-		synctest.Wait()
+		settle()
 		mustUpdate(t, c.writer.g, c.key, count(1))
 		c.owner.stopFor(time.Second)
 		c.writer.g.Get(t.Context(), ownedBy(c.owner.Node, "scores", 2)[1])

@@ -168,6 +168,7 @@ func TestUpdatesMatchMemcached(t *testing.T) {
 					mustUpdate(t, groups[0], key, node.Update{Op: node.Put, Data: []byte(test.old), Flags: 7, TTL: time.Second})
 				}
 				got, err := update(key, test.update)
+				got.TTL = got.TTL.Round(time.Millisecond)
 				if !errors.Is(err, test.err) || string(got.Data) != test.want || got.Flags != test.flags || got.TTL != test.ttl {
 					t.Errorf("%d, %s: %q, %+v: got %+v, %v", i, name, test.old, test.update, got, err)
 				}
@@ -175,7 +176,9 @@ func TestUpdatesMatchMemcached(t *testing.T) {
 					continue
 				}
 				for _, g := range groups {
-					if now, err := g.GetItem(t.Context(), key); !reflect.DeepEqual(now, got) {
+					now, err := g.GetItem(t.Context(), key)
+					now.TTL = now.TTL.Round(time.Millisecond)
+					if !reflect.DeepEqual(now, got) {
 						t.Errorf("%d, %s: updated to %+v, and got %+v, %v", i, name, got, now, err)
 					}
 				}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
@@ -93,7 +92,7 @@ func TestPurgeIsFinalThoughAClockIsAhead(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
-		synctest.Wait() // the members confirm the new group, which tells them each other's clocks
+		settle() // the members confirm the new group, which tells them each other's clocks
 		ahead := uint64(time.Now().Add(clockAhead).UnixNano())
 		clockOf(nodes[2]).Observe(ahead)
 		key := ownedBy(nodes[2], "scores", 1)[0]

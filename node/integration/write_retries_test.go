@@ -8,7 +8,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -237,7 +236,7 @@ func TestRemoveBoundsThePendingRemovals(t *testing.T) {
 		_, g, keys, _ := stuck(t, s, 1)
 		for range 1000 {
 			_ = g.Remove(endedContext(), keys[0])
-			synctest.Wait()
+			settle()
 		}
 		wantRemovals(t, g, 2, 0)
 		if err := g.Set(cancelledAfter(time.Millisecond), keys[0], node.Value{}); !errors.Is(err, context.Canceled) {

@@ -80,7 +80,7 @@ func TestWriteWhoseOwnerIsDeadWaitsForTheNextOne(t *testing.T) {
 		key := ownedInOrder(nodes, "scores")
 		mustUpdate(t, groups[2], key, count(1))
 		nodes[0].Close()
-		synctest.Wait() // its connections have ended
+		settle() // its connections have ended
 		if got := mustUpdate(t, groups[2], key, count(1)); string(got.Data) != "2" {
 			t.Errorf("the second increment returns %q", got.Data)
 		}

@@ -11,7 +11,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/p2pcache/p2pcache/internal/testenv"
@@ -36,7 +35,7 @@ func TestSetDelayedPastRemovalSkipsLaterJoiner(t *testing.T) {
 		s.net.Shape(func(simnet.Path) simnet.Link { return simnet.Link{Delay: 400 * time.Millisecond} })
 		var set sync.WaitGroup
 		set.Go(func() { mustSet(t, groups[0], key, "removed") })
-		synctest.Wait() // only the Set's first message is slow
+		settle() // only the Set's first message is slow
 		s.net.Shape(func(simnet.Path) simnet.Link { return simnet.Link{} })
 		if err := groups[remover].RemovePrefix(t.Context(), key); err != nil {
 			t.Fatal(err)
@@ -266,7 +265,7 @@ func TestPurgeDelaysWritesBrieflyDespiteSilentMember(t *testing.T) {
 		stoppers[2].stop()
 		var purging sync.WaitGroup
 		purging.Go(func() { mustPurge(t, groups[0]) })
-		synctest.Wait()
+		settle()
 		began := time.Now()
 		if mustSet(t, groups[1], key, "new"); time.Since(began) > 2500*time.Millisecond {
 			t.Errorf("the Set took %v", time.Since(began))
