@@ -252,7 +252,7 @@ func (f *fetch) prepare(ctx context.Context, v *visit) {
 		At: now, Waited: now.Sub(f.Since), NewerThan: max(g.outdatedVersion(ctx, f.Key), v.lagged),
 		Nested: keystate.RunOf(ctx) != nil, Hint: keystate.HintOf(ctx),
 	}
-	v.request.WantsLease = g.leases.IsOffered(ctx)
+	g.leases.AddOffer(ctx, &v.request)
 	v.request.Wants = g.wantsCopy(ctx, g.members.View(), f.Hash, f.Key)
 }
 

@@ -260,7 +260,7 @@ func (l *multiGet) ask(ctx context.Context, now, until time.Time, b *batch, begi
 		At: now, Waited: now.Sub(l.since), NewerThan: g.outdatedVersion(ctx, keys...),
 		Nested: l.mode&keystate.IsNested != 0, Hint: keystate.HintOf(ctx),
 	}
-	m.WantsLease = g.leases.IsOffered(ctx)
+	g.leases.AddOffer(ctx, &m)
 	for _, item := range items {
 		m.Wants |= item.wants
 	}

@@ -168,6 +168,8 @@ func (r clientRequest) serve(ctx context.Context) transport.Response {
 		return transport.Response{Code: transport.Unsupported, Text: errLocal.Error()}
 	case g.cfg.Gateway != nil && !r.CachedOnly && !removesMany(r.Request):
 		return r.passToGateway(ctx)
+	case g.options.Show != nil && r.Op == transport.GetMany:
+		return g.peekEach(ctx, r.Keys, r.show)
 	case r.Op == transport.GetMany && r.CachedOnly:
 		return g.peekEach(ctx, r.Keys, r.peek)
 	case r.Op == transport.GetMany:
@@ -182,6 +184,8 @@ func (r clientRequest) serve(ctx context.Context) transport.Response {
 		return responseTo(err, false)
 	}
 	switch {
+	case r.Op == transport.Get && g.options.Show != nil:
+		return r.show(ctx, r.Key)
 	case r.Op == transport.Get && r.CachedOnly:
 		return r.peek(ctx, r.Key)
 	case r.Op == transport.Get:
@@ -206,7 +210,7 @@ func (r clientRequest) isGet() bool {
 // serveCached answers a Get with a fresh value from the store, and reports whether it could.
 func (r clientRequest) serveCached(resp *transport.Response) bool {
 	g := r.group
-	if g.cfg.Gateway != nil || (*handler)(g.node).holdsClients() {
+	if g.cfg.Gateway != nil || g.options.Show != nil || (*handler)(g.node).holdsClients() {
 		return false
 	}
 	var v visibility.Verdict
@@ -232,6 +236,15 @@ func (r clientRequest) peek(ctx context.Context, key string) transport.Response 
 		return message.NotHeld()
 	}
 	return r.response(a, nil)
+}
+
+// show answers a Get in a group with inner.Options.Show.
+func (r clientRequest) show(ctx context.Context, key string) transport.Response {
+	if r.CachedOnly && !r.group.store.Has(key) {
+		return message.NotHeld()
+	}
+	data, err := r.group.options.Show(ctx, key)
+	return r.response(keystate.Answer{Data: data, From: keystate.FromPeer}, err)
 }
 
 func (r clientRequest) get(ctx context.Context) transport.Response {
@@ -295,6 +308,11 @@ func (r clientRequest) write(ctx context.Context) transport.Response {
 // update continues if the client disconnects, so that it can ask for the answer again.
 func (r clientRequest) update(ctx context.Context) transport.Response {
 	g := r.group
+	if r.Change.Op == 0 && g.options.Show != nil {
+		data, err := g.options.Show(ctx, r.Key)
+		result := r.resultOf(Item{Data: data}, err)
+		return result.Encode()
+	}
 	if r.Change.Op == 0 { // a read that needs the CAS number
 		item, err := g.getSharedItem(ctx, r.Key)
 		result := r.resultOf(item, err)

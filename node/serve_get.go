@@ -155,6 +155,9 @@ func (p *peerGet) contextForLoads(ctx context.Context, keys ...string) context.C
 	if p.Nested {
 		ctx = keystate.Nested(ctx)
 	}
+	if p.Volunteers {
+		ctx = keystate.WithVolunteer(ctx, p.From)
+	}
 	if p.Hint != 0 {
 		ctx = keystate.WithHint(ctx, p.Hint)
 	}

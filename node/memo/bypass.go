@@ -13,10 +13,10 @@ import (
 )
 
 // SetBypass sets the function that decides which Gets on this member bypass the cache. If skip
-// returns true for the context of a Get, the Get calls Load or LoadMany directly, on the caller's
-// goroutine and with that context. It neither reads nor fills the cache, and shares its load with
-// no other caller. Invalidations are not affected. SetBypass may be called at any time, and nil
-// turns bypassing off.
+// returns true for the context of a Get or a GetOrLoad, that calls its loader directly, on the
+// caller's goroutine and with that context. It neither reads nor fills the cache, and shares its
+// load with no other caller. Invalidations are not affected. SetBypass may be called at any time,
+// and nil turns bypassing off.
 //
 // If your contexts can carry a database transaction, bypass the cache inside the transaction, and
 // invalidate after the commit. Otherwise the loader runs outside the transaction, which then does
@@ -37,20 +37,24 @@ func (t *Tags) bypasses(ctx context.Context) bool {
 	return skip != nil && (*skip)(ctx)
 }
 
-// getBypassing is Get without the cache.
-func (c *Cache[K, V]) getBypassing(ctx context.Context, key K) (V, error) {
-	l := c.bypass(ctx, []K{key})[0]
-	if l.err == nil && !l.found {
-		l.err = node.ErrNotFound
+// getBypassing is get without the cache.
+func (c *Cache[K, V]) getBypassing(ctx context.Context, key K, own loader[K, V]) (V, error) {
+	l := c.bypass(ctx, []K{key}, own)[0]
+	failed, ofLoader := errors.AsType[*node.OriginError](l.err)
+	switch {
+	case ofLoader && own.exists():
+		l.err = failed.Err
+	case l.err == nil && !l.found:
+		l.err = c.cfg.NotFound
 	}
 	return l.result, l.err
 }
 
-// getManyBypassing is GetMany without the cache.
-func (c *Cache[K, V]) getManyBypassing(ctx context.Context, keys []K) (map[K]V, error) {
+// getManyBypassing is getMany without the cache.
+func (c *Cache[K, V]) getManyBypassing(ctx context.Context, keys []K, own loader[K, V]) (map[K]V, error) {
 	values, errs := make(map[K]V, len(keys)), []error(nil)
-	for _, l := range c.bypass(ctx, keys) {
-		if l.err != nil {
+	for _, l := range c.bypass(ctx, keys, own) {
+		if l.err != nil && l.err != node.ErrNotFound { //nolint:errorlint // a loader's error is wrapped
 			errs = append(errs, c.keyError(l.key, l.asked, l.err))
 		} else if l.found {
 			values[l.key] = l.result
@@ -60,8 +64,11 @@ func (c *Cache[K, V]) getManyBypassing(ctx context.Context, keys []K) (map[K]V, 
 }
 
 // bypass returns a finished load for each distinct key. Its calls run one after the other, because
-// a transaction has one connection.
-func (c *Cache[K, V]) bypass(ctx context.Context, keys []K) (all []*load[K, V]) {
+// a transaction has one connection. If the caller has no function, it calls that of the Config.
+func (c *Cache[K, V]) bypass(ctx context.Context, keys []K, with loader[K, V]) (all []*load[K, V]) {
+	if !with.exists() {
+		with = c.loader
+	}
 	if parent := dependenciesOf(ctx); parent != nil {
 		parent.addUnknown(c.name)
 		c.warnOfNestedBypass()
@@ -78,26 +85,29 @@ func (c *Cache[K, V]) bypass(ctx context.Context, keys []K) (all []*load[K, V]) 
 		if l.err == nil {
 			l.err = c.inner.Err()
 		}
-		if l.err == nil {
-			valid = append(valid, l)
-		} else {
+		switch {
+		case l.err != nil:
 			c.inner.CountFailure(l.asked, l.err)
+		case with.exists():
+			valid = append(valid, l)
+		default:
+			l.err = node.ErrNotFound
 		}
 		seen[key], all = true, append(all, l)
 	}
 	most := 1
-	if c.cfg.LoadMany != nil {
+	if with.many != nil {
 		most = c.cfg.MaxLoadKeys
 	}
 	for some := range slices.Chunk(valid, most) {
-		c.callBypassing(ctx, some)
+		c.callBypassing(ctx, some, with)
 	}
 	return all
 }
 
-func (c *Cache[K, V]) callBypassing(ctx context.Context, loads []*load[K, V]) {
+func (c *Cache[K, V]) callBypassing(ctx context.Context, loads []*load[K, V], with loader[K, V]) {
 	began := time.Now()
-	unsure := c.call(ctx, loads)
+	unsure := c.call(ctx, loads, with)
 	failed := false
 	for _, l := range loads {
 		if slices.Contains(unsure, l) {
@@ -113,7 +123,7 @@ func (c *Cache[K, V]) callBypassing(ctx context.Context, loads []*load[K, V]) {
 	}
 	c.store.Meter.Load(time.Since(began), failed)
 	for one := range slices.Chunk(unsure, 1) {
-		c.callBypassing(ctx, one)
+		c.callBypassing(ctx, one, with)
 	}
 }
 

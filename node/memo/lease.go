@@ -7,12 +7,14 @@ import (
 	"strings"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/loadlease"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 )
 
 // A part that a loader needs is loaded on the loader's member, under a lease from the part's owner:
-// see package loadlease. Its entry is an own one with a version: see own.go.
+// see package loadlease. So is a key whose caller has a function. Its entry is an own one with a
+// version: see own.go.
 //
 // Most such values are invalidated again, or only ever read here. So they are encoded when they
 // leave the member, and until then a deep copy is used instead of the decoded value.
@@ -32,6 +34,8 @@ func (c *Cache[K, V]) takesLease(ctx context.Context, l *lookup[K, V]) bool {
 	}
 	return c.leases.TakeOwn(l.name)
 }
+
+func (l *lookup[K, V]) useLease() { l.entry, l.source, l.isGranted = nil, fromHere, true }
 
 // deferEncoding replaces the result of a leased load by a copy, and reports whether that is as good
 // as a round trip through the codec.
@@ -131,7 +135,7 @@ func (c *Cache[K, V]) encodeLeased(e *entry[V]) (data []byte) {
 func (c lessee[K, V]) Recall(ctx context.Context, keys []string, mayLoad bool) []origin.Recalled {
 	by := caller{began: c.tags.store.Now(), instant: c.store.KeyState.Now()}
 	lookups := make([]lookup[K, V], len(keys))
-	var open []*lookup[K, V]
+	var loadable, others []*lookup[K, V]
 	for i, name := range keys {
 		l := &lookups[i]
 		l.name, l.asked, l.source = name, name, fromHere
@@ -140,14 +144,15 @@ func (c lessee[K, V]) Recall(ctx context.Context, keys []string, mayLoad bool) [
 			continue
 		}
 		l.key = key
-		l.entry = c.leasedEntry(key, name)
-		open = append(open, l)
+		if c.calls.has(name) || (mayLoad && c.loader.exists()) {
+			loadable = append(loadable, l)
+		} else {
+			others = append(others, l)
+		}
+		l.entry = c.leasedEntry(key, name) // last, because a call ends after its entry is kept
 	}
-	if mayLoad {
-		c.renew(ctx, &by, open)
-	} else {
-		c.check(ctx, &by, open)
-	}
+	c.renew(ctx, &by, loadable)
+	c.check(ctx, &by, others)
 	results := make([]origin.Recalled, len(keys))
 	for i := range lookups {
 		results[i] = c.recalled(&by, &lookups[i])
@@ -175,6 +180,8 @@ func (c *Cache[K, V]) recalled(by *caller, l *lookup[K, V]) origin.Recalled {
 	failed, ofLoader := errors.AsType[*node.OriginError](l.err)
 	switch {
 	case errors.Is(l.err, node.ErrTooLarge): // the owner may have another limit
+		return origin.Recalled{}
+	case errors.Is(l.err, keystate.ErrNoLoader):
 		return origin.Recalled{}
 	case ofLoader && l.isRead:
 		return origin.Recalled{Err: failed.Err, Mark: l.mark, IsAnswered: true, IsNew: l.isLoadedAfter(by)}

@@ -254,7 +254,6 @@ func TestNewSaysWhatItRefuses(t *testing.T) {
 		"*int is not a string":                 errorOf(tags, "a", memo.Config[*int, *int]{}),
 		"interface {} is not a string":         errorOf(tags, "a", memo.Config[struct{ A [1]any }, struct{ A [1]any }]{}),
 		"name of memo_test.zone is unexported": errorOf(tags, "a", memo.Config[struct{ L [1]zone }, struct{ L [1]zone }]{}),
-		"Load or LoadMany is required":         errorOf(tags, "no load", ints{}),
 		`contain "@"`:                          errorOf(tags, "a@b", ints{}),
 		"tags must not be nil":                 errorOf(nil, "a", ints{}),
 		"OriginLag (1s) must not exceed":       errorOf(tags, "a", ints{GroupConfig: node.GroupConfig{OriginLag: time.Second}}),

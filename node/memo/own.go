@@ -2,6 +2,7 @@ package memo
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
@@ -37,6 +38,10 @@ func (c *Cache[K, V]) loadHere(ctx context.Context, by *caller, all []*lookup[K,
 	seen := by.instant
 	for _, l := range all {
 		if l.source != fromHere {
+			continue
+		}
+		if !c.canLoad(l) && !c.calls.has(l.name) { // it should not wait for a slot
+			l.err = keystate.ErrNoLoader
 			continue
 		}
 		loading = append(loading, l)
@@ -152,7 +157,7 @@ func (c *Cache[K, V]) keptKey(name string, key K) K {
 // describes.
 func (c *Cache[K, V]) noteFailure(ctx context.Context, key K, err error) {
 	e, now := c.decoded.peek(key), c.store.Now()
-	if e == nil || !e.isOwn || keystate.RunOf(ctx).HasCaused(err) {
+	if e == nil || !e.isOwn || keystate.RunOf(ctx).HasCaused(err) || errors.Is(err, keystate.ErrNoLoader) {
 		return
 	}
 	e.failed.Store(int64(now))

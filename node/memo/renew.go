@@ -2,6 +2,7 @@ package memo
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -39,6 +40,7 @@ const (
 // renew checks the entries of some lookups, and replaces those that the Get may not return.
 func (c *Cache[K, V]) renew(ctx context.Context, by *caller, open []*lookup[K, V]) {
 	for open = c.check(ctx, by, open); len(open) > 0; open = c.check(ctx, by, open) {
+		open = slices.DeleteFunc(open, c.endIfTaken)
 		pauseFor(ctx, open)
 		c.read(ctx, by, open)
 		c.loadHere(ctx, by, open)
@@ -62,7 +64,7 @@ func (c *Cache[K, V]) read(ctx context.Context, by *caller, all []*lookup[K, V])
 	var reading, plain, newer []*lookup[K, V]
 	for _, l := range all {
 		if c.takesLease(ctx, l) {
-			l.entry, l.source = nil, fromHere
+			l.useLease()
 		}
 		if l.source != fromHere {
 			reading = append(reading, l)
@@ -125,7 +127,7 @@ func (c *Cache[K, V]) check(ctx context.Context, by *caller, all []*lookup[K, V]
 	return slices.DeleteFunc(all, func(l *lookup[K, V]) bool {
 		switch {
 		case l.err != nil:
-			return true
+			return !errors.Is(l.err, keystate.ErrNoLoader) || !c.retryWithoutLoader(l)
 		case l.entry == nil:
 			return false
 		case l.isLoadedAfter(by):

@@ -29,7 +29,7 @@ func isLoad(from keystate.Source) bool {
 
 // noteRead notes the cause if a read is the lookup's first load.
 func (l *lookup[K, V]) noteRead(now time.Duration) {
-	if o := &l.outcome; isLoad(l.from) && o.cause == meter.Unknown {
+	if o := &l.outcome; isLoad(l.from) && o.cause == meter.Unknown && !errors.Is(l.err, keystate.ErrNoLoader) {
 		o.cause, o.loaded = l.causeOfLoad(now), l.from
 	}
 }

@@ -303,7 +303,7 @@ func (t *Table) endLocked(s *shard, f *Flight, out *Outcome) (stored bool) {
 		}
 		return false
 	}
-	if f.kind == load && out.Err != nil && !errors.Is(out.Err, ErrRetryUnshared) {
+	if f.kind == load && out.Err != nil && !errors.Is(out.Err, ErrRetryUnshared) && !errors.Is(out.Err, ErrNoLoader) {
 		t.noteFailureLocked(s, f, out.Mark, out.Until)
 	}
 	if earlier := s.superseded[f.key]; earlier != nil && f.kind == load {

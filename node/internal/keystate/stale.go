@@ -132,7 +132,7 @@ func (ls *Loads) keepTimer(timer *time.Timer) {
 // would compute a new value from its own stale value.
 func (c *Caller) staleAfterError(ctx context.Context, f *Flight, err error) (Answer, bool) {
 	switch {
-	case c.StaleValues == nil || errors.Is(err, ErrRetryUnshared):
+	case c.StaleValues == nil || errors.Is(err, ErrRetryUnshared) || errors.Is(err, ErrNoLoader):
 		return Answer{}, false
 	case f.isDone() && f.outcome.Err != nil:
 		return c.StaleValues.StaleValue(f.key, f.outcome.Mark)

@@ -86,7 +86,8 @@ type Runner struct {
 	Slow     *slow.Watch
 	Others   Others
 
-	SelfValidating bool // see inner.Options
+	SelfValidating  bool // see inner.Options
+	NeedsVolunteers bool // see inner.Options
 
 	// Outdated returns the highest version of keys that the caller with ctx cannot use, or 0.
 	Outdated func(ctx context.Context, keys ...string) uint64

@@ -52,7 +52,7 @@ func (o *Own) Get(ctx context.Context, call OwnCall, keys []string) []keystate.R
 func (o *Own) Refresh(values context.Context, keys []string) {
 	if o.Group.Origin.HasSpareSlot() {
 		run := o.findOrLoad(o.Group.Store.KeyState.Now())
-		o.Flights.Loads.Start(values, o.Group.keysOf(keys), max(o.Group.MaxKeys(), 1), run)
+		o.Group.startRefresh(values, &o.Flights.Loads, keys, run)
 	}
 }
 

@@ -21,7 +21,19 @@ func (r *Runner) NeedsRefresh(hash uint64, key string, a *keystate.Answer, rate 
 // Get's context, of which only the values are used. Keys from different Gets never share a call,
 // because a call has one hint and one trace.
 func (r *Runner) Refresh(values context.Context, keys ...string) {
-	r.Store.KeyState.Loads.Start(values, r.keysOf(keys), max(r.MaxKeys(), 1), r.refresh)
+	r.startRefresh(values, &r.Store.KeyState.Loads, keys, r.refresh)
+}
+
+// startRefresh starts nothing if no function could load the keys. Otherwise a volunteer might find
+// such a flight, and leave the refresh to it.
+func (r *Runner) startRefresh(values context.Context, loads *keystate.Loads, keys []string, run keystate.LoadMany) {
+	switch most := max(r.MaxKeys(), 1); {
+	case len(keys) == 0:
+	case !r.NeedsVolunteers:
+		loads.Start(keystate.WithVolunteer(values, 0), r.keysOf(keys), most, run)
+	case keystate.VolunteerOf(values) != 0:
+		loads.StartAsVolunteer(values, r.keysOf(keys), most, run)
+	}
 }
 
 func (r *Runner) refresh(ctx context.Context, keys []keystate.Key, finish func(int, keystate.Outcome)) {

@@ -1,6 +1,7 @@
 // Package loadlease lets a member load a key that another member owns, if one of its own loads
 // needs that key. So the reload of a page, its list and its row runs on one member, and does not
-// travel from owner to owner. It serves package memo.
+// travel from owner to owner. The same holds for a caller that brings its own function. The package
+// serves package memo.
 //
 //	loadlease.go  which member has the lease of a key
 //	recall.go     how the owner gets a key from its lessee
@@ -8,13 +9,17 @@
 //
 // # The rules
 //
-//   - A nested Get offers to load its key, if its member has the slots for that. The owner grants a
-//     lease instead of loading, if no member has the key, none loads it, and it is not leased.
+//   - A Get that is nested or has a function offers to load its key, if its member has the slots
+//     for that. The owner grants a lease instead of loading, if no member has the key, none loads
+//     it, and it is not leased.
 //   - For leaseTerm, the lessee reloads the key after each invalidation, without any request.
 //   - A value that lasts for writeBackDelay is written back to the owner. From there it is served,
 //     handed off and saved like any other, and the owner decides about stale values.
 //   - An owner that must load a leased key recalls it: the lessee answers with its value, or loads
 //     one. That ends the lease. The key is shared then, and the owner loads it for sharedFor.
+//   - If no lessee answers, and a caller with a function has begun the owner's load, the lease goes
+//     to that caller's member, the volunteer, and is recalled at once. If that caller has gone too,
+//     the load fails with keystate.ErrNoLoader, and one of its other callers begins the next.
 //
 // So all loads of a key run in the flights of one member, and it is loaded once for the cluster.
 //
@@ -52,7 +57,7 @@ const (
 	sharedFor = 2 * time.Second
 
 	// A member keeps one record as an owner, and one as a lessee, for each bytesPerRecord of the
-	// group's size. A record takes about 40 bytes.
+	// group's size. A record takes about 50 bytes.
 	bytesPerRecord = 1 << 10
 	minRecords     = 256
 )
@@ -63,7 +68,7 @@ type Lessee interface {
 	MayLease(key string) bool
 
 	// Recall returns a current value or an error for each key. If mayLoad is false, it answers only
-	// for the values that it has.
+	// for the values that it has, and for the keys whose callers wait with a function.
 	Recall(ctx context.Context, keys []string, mayLoad bool) []origin.Recalled
 
 	// Encode returns Loaded.Value as the group stores it, or nil if the group must not store it.
@@ -101,6 +106,7 @@ type grant struct {
 	lessee   uint64
 	isShared bool // the lease was recalled, and no new one is granted
 	until    keystate.Instant
+	used     keystate.Instant // when it was last granted or recalled
 }
 
 // lease is a lessee's record of a key. The lessee may begin a load at the time now if
@@ -109,6 +115,14 @@ type grant struct {
 type lease struct {
 	asked    keystate.Instant // no later than the request that the owner has granted
 	recalled keystate.Instant
+}
+
+// end returns the time after which the lessee begins no load, except for a recall.
+func (l lease) end() keystate.Instant {
+	if l.recalled > l.asked {
+		return l.recalled
+	}
+	return l.asked + keystate.Instant(leaseTerm)
 }
 
 func (reg *Registry) now() keystate.Instant { return reg.Loads.Store.KeyState.Now() }
@@ -139,12 +153,16 @@ func (reg *Registry) hasRoomLocked() bool {
 // offerKey is the context key of the *keystate.Run whose Get offers to load the keys of a Registry.
 type offerKey struct{ *Registry }
 
-// Offer returns a context whose fetches ask for leases, if it is a loader's, and if this member can
-// load so many keys at once. Otherwise the owners share that work. Pass loads to EndOffer when the
-// Get has ended.
+// Offer returns a context whose fetches ask for leases, if it is a loader's or a volunteer's, and
+// if this member can load so many keys at once. Otherwise the owners share that work. Pass loads to
+// EndOffer when the Get has ended.
 func (reg *Registry) Offer(ctx context.Context, keys int) (_ context.Context, loads int) {
+	if reg == nil {
+		return ctx, 0
+	}
 	run := keystate.RunOf(ctx)
-	if reg == nil || run == nil || !reg.isFit() {
+	hasReason := (run != nil && !reg.Loads.NeedsVolunteers) || keystate.VolunteerOf(ctx) != 0
+	if !hasReason || !reg.isFit() {
 		return ctx, 0
 	}
 	perLoad := max(reg.Loads.MaxKeys(), 1)
@@ -177,6 +195,14 @@ func (reg *Registry) IsOffered(ctx context.Context) bool {
 	return ok && run == keystate.RunOf(ctx)
 }
 
+// AddOffer adds to a request what the caller with ctx can load.
+func (reg *Registry) AddOffer(ctx context.Context, m *message.Get) {
+	if reg != nil {
+		m.WantsLease = reg.IsOffered(ctx)
+		m.Volunteers = keystate.VolunteerOf(ctx) != 0
+	}
+}
+
 // Grant gives a member the lease of a key, and reports whether it could. It does not block, and
 // does not keep the key.
 func (reg *Registry) Grant(lessee, hash uint64, key string) bool {
@@ -202,11 +228,15 @@ func (reg *Registry) Grant(lessee, hash uint64, key string) bool {
 	if reg.Loads.Store.KeyState.Loads.Has(hash, key) || !reg.Loads.IsNowhere(hash, key) {
 		return false
 	}
+	reg.grantLocked(lessee, hash, now)
+	return true
+}
+
+func (reg *Registry) grantLocked(lessee, hash uint64, now keystate.Instant) {
 	if reg.granted == nil {
 		reg.granted = make(map[uint64]grant)
 	}
-	reg.granted[hash] = grant{lessee: lessee, until: now + reg.recordTime()}
-	return true
+	reg.granted[hash] = grant{lessee: lessee, until: now + reg.recordTime(), used: now}
 }
 
 // find returns the member with an identity, or nil if that is gone.
@@ -296,9 +326,9 @@ func (reg *Registry) RemoveExpired() {
 	reg.mu.Lock()
 	defer reg.mu.Unlock()
 	now := reg.now()
-	oldest := now - reg.recordTime()
+	oldest := now - reg.recordTime() + keystate.Instant(leaseTerm)
 	maps.DeleteFunc(reg.granted, func(_ uint64, r grant) bool { return r.until < now })
-	maps.DeleteFunc(reg.held, func(_ uint64, l lease) bool { return max(l.asked, l.recalled) < oldest })
+	maps.DeleteFunc(reg.held, func(_ uint64, l lease) bool { return l.end() < oldest })
 	if len(reg.granted) == 0 { // a map never shrinks
 		reg.granted = nil
 	}

@@ -31,37 +31,56 @@ type recall struct {
 
 // Recall implements origin.Config.Recall. ctx is that of the owner's load.
 func (reg *Registry) Recall(ctx context.Context, keys []string) []origin.Recalled {
-	recalls := reg.sortByLessee(keys)
-	if len(recalls) == 0 || !reg.Loads.Store.Authority.Serves() { // it may be cut off from the lessees
+	if !reg.Loads.Store.Authority.Serves() { // it may be cut off from the lessees
 		return nil
+	}
+	volunteer := keystate.RunOf(ctx).Volunteer()
+	recalls, began := reg.toLessees(keys, volunteer != 0)
+	if len(recalls) == 0 && volunteer == 0 && !reg.Loads.NeedsVolunteers {
+		return nil
+	}
+	results := make([]origin.Recalled, len(keys))
+	reg.askAll(ctx, recalls, began, results)
+	recalls, began = reg.toVolunteer(volunteer, keys, began, results)
+	reg.askAll(ctx, recalls, began, results)
+	for i, r := range results {
+		if !r.IsAnswered && reg.Loads.NeedsVolunteers {
+			results[i] = origin.Recalled{Err: keystate.ErrNoLoader, IsAnswered: true}
+		}
+	}
+	return results
+}
+
+// askAll sends some recalls, which began at a time, and puts the answers into results.
+func (reg *Registry) askAll(ctx context.Context, recalls []recall, began keystate.Instant, results []origin.Recalled) {
+	if len(recalls) == 0 {
+		return
 	}
 	run := keystate.RunOf(ctx)
 	run.NoteMayGet()
 	run.SetRemote(remoteKeys(recalls))
-	results := make([]origin.Recalled, len(keys))
 	task.Each(len(recalls), func(n int) {
 		r := &recalls[n]
 		answers, err := reg.ask(ctx, r)
 		if err != nil { // it may still load the keys, so its grants stay
 			return
 		}
-		reg.share(r.keys)
+		reg.share(r.keys, began)
 		for i, answer := range answers {
 			results[r.indices[i]] = answer
 		}
 	})
-	return results
 }
 
-func (reg *Registry) sortByLessee(keys []string) (all []recall) {
+// toLessees returns the recalls of the keys that are leased. If a volunteer waits, their grants
+// last until the recalls are answered, so that no later load of a key asks a second member.
+func (reg *Registry) toLessees(keys []string, hasVolunteer bool) (all []recall, now keystate.Instant) {
 	reg.mu.Lock()
 	defer reg.mu.Unlock()
-	if len(reg.granted) == 0 {
-		return nil
-	}
-	now := reg.now()
+	now = reg.now()
 	for i, key := range keys {
-		record := reg.granted[reg.Loads.Store.Space.Hash(key)]
+		hash := reg.Loads.Store.Space.Hash(key)
+		record := reg.granted[hash]
 		if now >= record.until {
 			continue
 		}
@@ -69,14 +88,46 @@ func (reg *Registry) sortByLessee(keys []string) (all []recall) {
 		if lessee == nil {
 			continue
 		}
-		n := slices.IndexFunc(all, func(r recall) bool { return r.lessee == lessee && len(r.keys) < message.MaxLoadKeys })
-		if n < 0 {
-			n = len(all)
-			all = append(all, recall{lessee: lessee})
+		record.used = now
+		reg.granted[hash] = record
+		if hasVolunteer {
+			reg.grantLocked(record.lessee, hash, now)
 		}
-		all[n].keys = append(all[n].keys, key)
-		all[n].indices = append(all[n].indices, i)
+		all = addRecall(all, lessee, key, i)
 	}
+	return all, now
+}
+
+// toVolunteer leases the keys that have no answer to a member, and returns their recalls. It skips
+// a key whose grant was used after the time asked: a later load of it may have found a function.
+func (reg *Registry) toVolunteer(
+	volunteer uint64, keys []string, asked keystate.Instant, results []origin.Recalled,
+) (all []recall, now keystate.Instant) {
+	lessee := reg.find(volunteer)
+	if lessee == nil {
+		return nil, 0
+	}
+	reg.mu.Lock()
+	defer reg.mu.Unlock()
+	now = reg.now()
+	for i, key := range keys {
+		hash := reg.Loads.Store.Space.Hash(key)
+		if !results[i].IsAnswered && reg.granted[hash].used <= asked && reg.Lessee.MayLease(key) {
+			reg.grantLocked(volunteer, hash, now)
+			all = addRecall(all, lessee, key, i)
+		}
+	}
+	return all, now
+}
+
+func addRecall(all []recall, lessee *peers.Peer, key string, index int) []recall {
+	n := slices.IndexFunc(all, func(r recall) bool { return r.lessee == lessee && len(r.keys) < message.MaxLoadKeys })
+	if n < 0 {
+		n = len(all)
+		all = append(all, recall{lessee: lessee})
+	}
+	all[n].keys = append(all[n].keys, key)
+	all[n].indices = append(all[n].indices, index)
 	return all
 }
 
@@ -105,16 +156,18 @@ func (reg *Registry) ask(ctx context.Context, r *recall) (answers []origin.Recal
 	return answers, err
 }
 
-// share notes that the leases of some keys have ended. The owner's load may have been superseded,
-// and then stores nothing. So the next one must still ask the lessee.
-func (reg *Registry) share(keys []string) {
+// share notes that the leases of some keys have ended, unless they were used after the time asked.
+// The owner's load may have been superseded, and then stores nothing. So the next one must still
+// ask the lessee.
+func (reg *Registry) share(keys []string, asked keystate.Instant) {
 	reg.mu.Lock()
 	defer reg.mu.Unlock()
 	until := reg.now() + keystate.Instant(sharedFor)
 	for _, key := range keys {
 		hash := reg.Loads.Store.Space.Hash(key)
-		if record, ok := reg.granted[hash]; ok && !record.isShared {
-			reg.granted[hash] = grant{lessee: record.lessee, isShared: true, until: until}
+		if record := reg.granted[hash]; record.used == asked && !record.isShared {
+			record.isShared, record.until = true, until
+			reg.granted[hash] = record
 		}
 	}
 }

@@ -48,10 +48,16 @@ type Get struct {
 
 	// WantsLease offers to load the keys that the owner lacks: see package loadlease.
 	WantsLease bool
+
+	// Volunteers says that the caller waits with a function: see keystate.WithVolunteer.
+	Volunteers bool
 }
 
-// wantsLease is a bit in the Flags of a Get.
-const wantsLease = 1
+// The bits in the Flags of a Get.
+const (
+	wantsLease = 1 << iota
+	volunteers
+)
 
 // IsForOwner reports whether only the key's owner may answer. Others reply with StatusNotOwner.
 func (m *Get) IsForOwner() bool { return m.From != 0 }
@@ -60,7 +66,7 @@ func (m *Get) IsForOwner() bool { return m.From != 0 }
 func ReadGet(r *transport.Request) Get {
 	return Get{
 		Borrow: readBorrow(r), At: r.At, Waited: r.Waited, NewerThan: r.Version, Nested: r.Nested, Hint: r.Hint,
-		WantsLease: r.Flags&wantsLease != 0,
+		WantsLease: r.Flags&wantsLease != 0, Volunteers: r.Flags&volunteers != 0,
 	}
 }
 
@@ -88,7 +94,10 @@ func (m *Get) encode(route *Route, r *transport.Request) {
 	r.Nested = m.Nested
 	r.Hint = m.Hint
 	if m.WantsLease {
-		r.Flags = wantsLease
+		r.Flags |= wantsLease
+	}
+	if m.Volunteers {
+		r.Flags |= volunteers
 	}
 	m.Borrow.encode(r)
 }

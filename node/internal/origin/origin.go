@@ -321,8 +321,12 @@ func (o *Origin) call(ctx context.Context, c *Call, load func(context.Context) e
 	err = keystate.ErrGoexit
 	defer func() {
 		answered := err == nil || errors.Is(err, ErrNotFound) || (c.previous != nil && errors.Is(err, ErrUnchanged))
-		failed := !answered && !c.run.IsDropped()
-		if wasHung := o.finish(c); !wasHung { // else noteHung has counted it
+		lacksLoader := errors.Is(err, keystate.ErrNoLoader)
+		if lacksLoader {
+			c.SetInconclusive()
+		}
+		failed := !answered && !lacksLoader && !c.run.IsDropped()
+		if wasHung := o.finish(c); !wasHung && !lacksLoader { // noteHung has counted a hung one
 			o.cfg.Meter.Load(time.Since(c.startedAt), failed)
 		}
 		if answered || failed {
@@ -441,6 +445,15 @@ type callKey struct{}
 func CallOf(ctx context.Context) *Call {
 	c, _ := ctx.Value(callKey{}).(*Call)
 	return c
+}
+
+// ContextFor returns the context for a caller's function that runs in place of a Loader. It has the
+// values and the cancellation of the caller's context, and the Call and the deadline of the
+// Loader's. It does not end with the load, because the caller still needs the result.
+func ContextFor(caller, loader context.Context) (context.Context, context.CancelFunc) {
+	ctx := context.WithValue(keystate.WithRun(caller, keystate.RunOf(loader)), callKey{}, CallOf(loader))
+	end, _ := loader.Deadline()
+	return context.WithDeadline(ctx, end)
 }
 
 // Previous returns the last value that the Loader has returned for the key, if there is one.

@@ -1,0 +1,171 @@
+package memo
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
+)
+
+// busyPatience is how long a job waits for a call that runs another job. That job may be waiting
+// for this one, through a nested Get.
+const busyPatience = time.Second
+
+// calls has the calls of GetOrLoad and GetManyOrLoad that wait on this member. The zero value is
+// ready to use.
+type calls[K comparable, V any] struct {
+	mu     sync.Mutex                // guards following, and the marked fields of calls and offers
+	offers map[string][]*offer[K, V] // by the names of the keys, the oldest first
+}
+
+// call is a waiting caller with a function.
+type call[K comparable, V any] struct {
+	ctx    context.Context
+	jobs   chan *job[K, V]
+	ended  chan struct{}
+	offers map[string]*offer[K, V]
+	isBusy bool // its function is running; guarded by calls.mu
+}
+
+// offer is one key of a call.
+type offer[K comparable, V any] struct {
+	call *call[K, V]
+
+	// calls.mu guards these until the call has ended.
+	isTaken   bool       // the function runs for the key, or has run
+	result    *loaded[V] // nil until the function has returned
+	isPrivate bool       // see node.SetPrivate
+}
+
+// job asks a call to run its function. Until done is closed, only the call may use the loads.
+type job[K comparable, V any] struct {
+	ctx    context.Context // of the loads
+	loads  []*load[K, V]
+	unsure []*load[K, V] // see Cache.call
+	done   chan struct{}
+}
+
+// begin registers a call, and gives each of its lookups an offer.
+func (cs *calls[K, V]) begin(ctx context.Context, all []*lookup[K, V]) *call[K, V] {
+	c := &call[K, V]{
+		ctx: ctx, jobs: make(chan *job[K, V]), ended: make(chan struct{}),
+		offers: make(map[string]*offer[K, V], len(all)),
+	}
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	if cs.offers == nil {
+		cs.offers = make(map[string][]*offer[K, V])
+	}
+	for _, l := range all {
+		if c.offers[l.name] == nil {
+			c.offers[l.name] = &offer[K, V]{call: c}
+			cs.offers[l.name] = append(cs.offers[l.name], c.offers[l.name])
+		}
+		l.offer = c.offers[l.name]
+	}
+	return c
+}
+
+// end undoes begin.
+func (cs *calls[K, V]) end(c *call[K, V]) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	for name, own := range c.offers {
+		cs.offers[name] = slices.DeleteFunc(cs.offers[name], func(o *offer[K, V]) bool { return o == own })
+		if len(cs.offers[name]) == 0 {
+			delete(cs.offers, name)
+		}
+	}
+	close(c.ended)
+}
+
+// has reports whether a call waits for a key, or is loading it.
+func (cs *calls[K, V]) has(name string) bool {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	return len(cs.offers[name]) > 0
+}
+
+// isOffered reports whether a call could still run its function for a key.
+func (cs *calls[K, V]) isOffered(name string) bool {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	return slices.ContainsFunc(cs.offers[name], (*offer[K, V]).isOpenLocked)
+}
+
+func (o *offer[K, V]) isOpenLocked() bool { return !o.isTaken && o.call.ctx.Err() == nil }
+
+func (cs *calls[K, V]) stateOf(o *offer[K, V]) (isTaken, isPrivate bool) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	return o.isTaken, o.isPrivate
+}
+
+// choose returns a call that can run one of some loads, or nil. It prefers one that is not busy.
+func (cs *calls[K, V]) choose(loads []*load[K, V]) (chosen *call[K, V]) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	for _, l := range loads {
+		for _, o := range cs.offers[l.name] {
+			switch {
+			case !o.isOpenLocked():
+			case !o.call.isBusy:
+				return o.call
+			case chosen == nil:
+				chosen = o.call
+			}
+		}
+	}
+	return chosen
+}
+
+// run has a call run its function for some loads, and reports whether there was one. The loads for
+// which it has no result fail with keystate.ErrNoLoader.
+func (cs *calls[K, V]) run(ctx context.Context, loads []*load[K, V]) (unsure []*load[K, V], ok bool) {
+	for _, l := range loads {
+		l.err = keystate.ErrNoLoader
+	}
+	for c := cs.choose(loads); c != nil; c = cs.choose(loads) {
+		j := &job[K, V]{ctx: ctx, loads: loads, done: make(chan struct{})}
+		select {
+		case c.jobs <- j:
+			<-j.done
+			return j.unsure, true
+		case <-c.ended:
+		case <-time.After(busyPatience):
+			return nil, false
+		}
+	}
+	return nil, false
+}
+
+// take returns the loads that a call has to run, and notes that it does.
+func (cs *calls[K, V]) take(c *call[K, V], loads []*load[K, V]) (taken []*load[K, V]) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	for _, l := range loads {
+		if o := c.offers[l.name]; o != nil && !o.isTaken {
+			o.isTaken = true
+			taken = append(taken, l)
+		}
+	}
+	c.isBusy = len(taken) > 0
+	return taken
+}
+
+// finish notes the results of the loads that a call has taken. Those that are unsure stay offered.
+func (cs *calls[K, V]) finish(c *call[K, V], loads, unsure []*load[K, V], isPrivate bool) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	c.isBusy = false
+	for _, l := range loads {
+		o := c.offers[l.name]
+		o.result, o.isPrivate = new(l.loaded), isPrivate
+	}
+	for _, l := range unsure {
+		o := c.offers[l.name]
+		*o = offer[K, V]{call: c}
+	}
+}
