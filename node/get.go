@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/deadline"
 	"github.com/p2pcache/p2pcache/internal/nocopy"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
@@ -135,7 +136,7 @@ func (g *Group) answerMiss(ctx context.Context, since, now time.Time, key string
 	} else {
 		err = g.miss(ctx, since, now, g.space.Hash(key), key, a)
 	}
-	err = g.checkMiss(a, err)
+	err = g.checkMiss(ctx, a, err)
 	if err != nil {
 		return err
 	}
@@ -321,17 +322,25 @@ func (g *Group) suspendLoader(ctx context.Context) *origin.Call {
 }
 
 // checkMiss returns the error for a Get whose load or fetch has failed with err. Without an origin
-// and without replicas, a key whose owner cannot be asked counts as absent.
-func (g *Group) checkMiss(a *keystate.Answer, err error) error {
+// and without replicas, a key whose owner cannot be asked counts as absent, unless the Get has only
+// run out of time.
+func (g *Group) checkMiss(ctx context.Context, a *keystate.Answer, err error) error {
 	if err == nil || g.cfg.Load != nil {
 		return err
 	}
 	err = g.unknownError(err)
-	if isUnknown(err) && !errors.Is(err, ErrNoQuorum) && !g.loads.ReportsUnknown() {
-		*a = keystate.Answer{Absent: true, From: keystate.FromOrigin}
-		return nil
+	ctx = cmp.Or(ctx, context.Background())
+	switch {
+	case !isUnknown(err) || errors.Is(err, ErrNoQuorum):
+		return err
+	case deadline.Err(ctx) != nil:
+		<-ctx.Done() // its timer may fire after that of the wait for the owner
+		return ctx.Err()
+	case g.loads.ReportsUnknown():
+		return err
 	}
-	return err
+	*a = keystate.Answer{Absent: true, From: keystate.FromOrigin}
+	return nil
 }
 
 // unknownError converts the error of a load or fetch for the callers of Get.

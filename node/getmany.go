@@ -95,7 +95,7 @@ func (g *Group) getChunk(ctx context.Context, call *manyCall, keys []string, eac
 	}
 	for _, i := range l.missing {
 		r := &l.results[i]
-		r.Err = g.checkMiss(&r.Answer, r.Err)
+		r.Err = g.checkMiss(ctx, &r.Answer, r.Err)
 	}
 	l.countMisses()
 	for i := range l.results {

@@ -430,7 +430,7 @@ func (r clientRequest) fetchPart(ctx context.Context) (transport.Response, bool)
 			g.wholeUntil.Store(now.Add(wholeFor).UnixNano())
 		}
 	}
-	out.Err = g.checkMiss(&out.Answer, out.Err)
+	out.Err = g.checkMiss(ctx, &out.Answer, out.Err)
 	g.countMiss(out.From, r.Key, time.Since(now), out.Err)
 	resp := r.response(out.Answer, out.Err)
 	if resp.Code == transport.OK {

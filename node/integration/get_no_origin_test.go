@@ -1,12 +1,16 @@
 package integration_test
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
@@ -113,6 +117,27 @@ func TestGetWithoutOriginAsksRecentlyUnresponsivePeer(t *testing.T) {
 		for _, many := range []bool{true, false} {
 			if !hasKey(many) {
 				t.Errorf("the key is not found; with GetMany: %v", many)
+			}
+		}
+	})
+}
+
+func TestAGetThatRunsOutOfTimeDuringALeaveReportsNoAbsence(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(3)
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
+		keys := ownedBy(nodes[2], "scores", 10)
+		mustSetAll(t, groups[0], keys, "630")
+		s.net.Shape(func(simnet.Path) simnet.Link { return simnet.Link{Delay: 20 * time.Millisecond} })
+		var leaving sync.WaitGroup
+		defer leaving.Wait()
+		leaving.Go(func() { nodes[2].Leave(t.Context()) })
+		for i := range 400 {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+			_, err := groups[0].Get(ctx, keys[i%len(keys)])
+			cancel()
+			if errors.Is(err, node.ErrNotFound) {
+				t.Fatalf("Get %d: %v", i, err)
 			}
 		}
 	})
