@@ -229,15 +229,17 @@ func (s *simulation) whyLostLocked(p *period, k subject, set time.Duration) excu
 	if lost[nil] > 0 {
 		return "a faulty stop"
 	}
-	left, crashed, joined := 0, 0, 0
+	left, crashed, joined, excluded := 0, 0, 0, 0
 	for _, m := range s.members {
 		if ended := m.endedAt(); ended >= p.from && ended <= p.until && ended != ongoing {
 			left, crashed = left+oneIf(lost[m] == 0), crashed+oneIf(lost[m] > 0)
 		}
+		isExcluded := func(l loss) bool { return l.member == m && l.group == allGroups }
+		excluded += oneIf(m.endedAt() >= p.until && slices.ContainsFunc(losses, isExcluded))
 		joined += oneIf(m.from >= p.from && m.from <= p.until)
 	}
 	isApart := func(t *trouble) bool { return t.delays() && t.during(p.from, p.until) }
-	if 2*(crashed+left) > len(p.members) && slices.ContainsFunc(s.troubles, isApart) {
+	if 2*(crashed+left) > len(p.members)-excluded && slices.ContainsFunc(s.troubles, isApart) {
 		return "most members died unseen"
 	}
 	holders, ringSize := p.holders(k)

@@ -111,6 +111,7 @@ func (s *simulation) noteLoss(m *member, group string) {
 	defer s.mu.Unlock()
 	p := s.period()
 	if m != nil && group == allGroups {
+		s.observeViewLocked(m) // it may have joined since it was last seen, and no longer runs
 		if !m.observed.hasServed || slices.Contains(p.excluded, m.authority.ID()) {
 			return
 		}
