@@ -18,7 +18,7 @@ func (c *caches) newCache(level int) (cache, error) {
 	narrow := c.config(level)
 	if !c.isWider {
 		narrow.Strict = c.strict
-		return memo.New(c.tags, levelNames[level], localIf(c.isLocal[level], narrow))
+		return newCacheOf(c, level, narrow)
 	}
 	cfg := memo.Config[string, wider]{GroupConfig: narrow.GroupConfig, Version: narrow.Version, Tags: narrow.Tags, Strict: c.strict}
 	if narrow.Load != nil {
@@ -32,19 +32,19 @@ func (c *caches) newCache(level int) (cache, error) {
 			return convert(values, func(v computed) wider { return wider{computed: v} }), err
 		}
 	}
-	made, err := memo.New(c.tags, levelNames[level], localIf(c.isLocal[level], cfg))
+	made, err := newCacheOf(c, level, cfg)
 	return widerCache{made}, err
 }
 
-type widerCache struct{ *memo.Cache[string, wider] }
+type widerCache struct{ cacheOf[wider] }
 
 func (c widerCache) Get(ctx context.Context, key string) (computed, error) {
-	v, err := c.Cache.Get(ctx, key)
+	v, err := c.cacheOf.Get(ctx, key)
 	return v.computed, err
 }
 
 func (c widerCache) GetMany(ctx context.Context, keys []string) (map[string]computed, error) {
-	values, err := c.Cache.GetMany(ctx, keys)
+	values, err := c.cacheOf.GetMany(ctx, keys)
 	return convert(values, func(v wider) computed { return v.computed }), err
 }
 

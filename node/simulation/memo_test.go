@@ -39,6 +39,7 @@ type nest struct {
 	configs [levels]node.GroupConfig
 	many    [levels]bool // the cache has a LoadMany
 	local   [levels]int  // so many of three members make the cache Local
+	callers [levels]int  // so many of three members have no loader, and use GetOrLoad
 	depends bool         // rows and lists get their tags from Depend
 	lenient bool         // a page leaves out the lists that fail
 	strict  bool         // the caches are Strict, so each value is encoded at once
@@ -52,19 +53,22 @@ type nest struct {
 // caches are those of one member.
 type caches struct {
 	*nest
-	at      *member
-	version string
-	isLocal [levels]bool
-	isWider bool        // its values have another type: see memo_shapes_test.go
-	group   *node.Group // of the tags
-	tags    *memo.Tags
-	levels  [levels]cache
+	at          *member
+	version     string
+	isLocal     [levels]bool
+	hasNoLoader [levels]bool
+	isWider     bool        // its values have another type: see memo_shapes_test.go
+	group       *node.Group // of the tags
+	tags        *memo.Tags
+	levels      [levels]cache
 }
 
 // cache is a memo.Cache of either shape.
-type cache interface {
-	Get(ctx context.Context, key string) (computed, error)
-	GetMany(ctx context.Context, keys []string) (map[string]computed, error)
+type cache = cacheOf[computed]
+
+type cacheOf[V any] interface {
+	Get(ctx context.Context, key string) (V, error)
+	GetMany(ctx context.Context, keys []string) (map[string]V, error)
 	Remove(ctx context.Context, keys ...string) error
 	Purge(ctx context.Context) error
 	Close() error
@@ -107,6 +111,7 @@ func newNest(g *group, random *rand.Rand) *nest {
 	}
 	for level := range levels {
 		n.local[level] = oneOf(random, 0, 0, 0, 1, 3, 3)
+		n.callers[level] = oneOf(random, 0, 0, 1, 3, 3)
 	}
 	n.strict, n.direct = random.IntN(3) == 0, oneOf(random, 1, 10, 100)
 	if n.direct > 1 { // so that rows and lists are mostly loaded under leases
@@ -119,8 +124,8 @@ func newNest(g *group, random *rand.Rand) *nest {
 
 func (n *nest) String() (text string) {
 	for level, cfg := range n.configs {
-		text += fmt.Sprintf("\n  %s: for many keys %v, %d replicas, Local on %d of 3 members, %s",
-			levelNames[level], n.many[level], cfg.Replicas, n.local[level], timesOf(cfg))
+		text += fmt.Sprintf("\n  %s: for many keys %v, %d replicas, Local on %d and GetOrLoad on %d of 3 members, %s",
+			levelNames[level], n.many[level], cfg.Replicas, n.local[level], n.callers[level], timesOf(cfg))
 	}
 	text += fmt.Sprintf("\n  Strict: %v, one in %d reads is of any level", n.strict, n.direct)
 	return text + fmt.Sprintf("\n  pages leave out lists that fail: %v, tags come from Depend: %v", n.lenient, n.depends)
@@ -132,8 +137,10 @@ func (n *nest) open(m *member, cfg node.GroupConfig) (_ *node.Group, err error) 
 	c.isWider = n.dice.below(3) == 0
 	for level := range levels {
 		c.isLocal[level] = n.dice.below(3) < n.local[level]
+		c.hasNoLoader[level] = n.dice.below(3) < n.callers[level]
 	}
-	n.s.timeline.add(n.s, "%s has the version %q, wider values: %v, Local caches: %v", m.name, c.version, c.isWider, c.isLocal)
+	n.s.timeline.add(n.s, "%s has the version %q, wider values: %v, Local caches: %v, GetOrLoad: %v",
+		m.name, c.version, c.isWider, c.isLocal, c.hasNoLoader)
 	cfg.LoadMany = nil
 	if c.tags, err = memo.NewTags(m.Node, cfg); err != nil {
 		return nil, err

@@ -39,6 +39,8 @@ func (g *group) load(ctx context.Context, m *member, name string) (node.Value, e
 	return v, err
 }
 
+const originPanic = "the origin panics"
+
 func noRow(name string) error { return fmt.Errorf("no row %s: %w", name, node.ErrNotFound) }
 
 // loadMany is the group's LoadMany on a member. It reads the states first, and then takes its time.
@@ -72,7 +74,7 @@ func (g *group) loadMany(ctx context.Context, m *member, names []string) (map[st
 	case b.mood == down, b.mood == failing && g.below(2) == 0:
 		return nil, errOrigin
 	case b.mood == panicking && g.below(2) == 0:
-		panic("the origin panics")
+		panic(originPanic)
 	}
 	b.read()
 	if g.needs != nil {
