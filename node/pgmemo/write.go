@@ -104,7 +104,7 @@ func (db *DB) sendOutsideLoad(ctx context.Context, s statements, b *pgx.Batch) p
 	}
 	results := &settlingBatch{BatchResults: db.pool.SendBatch(ctx, b)}
 	if tx := results.BatchResults.Tx(); tx != nil {
-		results.tx = &settlingTx{Tx: tx, db: db, commit: knownWrite}
+		results.tx = &settlingTx{Tx: privateTx{tx}, db: db, commit: knownWrite}
 	} else {
 		results.settle = func(err error) { db.settle(ctx, s, err) }
 	}
@@ -126,43 +126,5 @@ func (b *settlingBatch) Close() error {
 		b.settle(err)
 		b.settle = nil
 	}
-	return err
-}
-
-// Begin is [DB.BeginTx] with the default options.
-func (db *DB) Begin(ctx context.Context) (pgx.Tx, error) { return db.BeginTx(ctx, pgx.TxOptions{}) }
-
-// BeginTx is that of the pool. Unless the options say [pgx.ReadOnly], the transaction's Commit
-// waits like any write through the [DB]. Its queries are not tracked, so in a Load, BeginTx fails
-// with [ErrUntracked].
-func (db *DB) BeginTx(ctx context.Context, options pgx.TxOptions) (pgx.Tx, error) {
-	if db.isInLoad(ctx) {
-		return nil, fmt.Errorf("pgmemo: %w", untracked("the queries of a transaction are not tracked; in a Load function, run them through the DB"))
-	}
-	var commit statements
-	if options.AccessMode != pgx.ReadOnly {
-		commit = knownWrite
-	}
-	if err := db.admit(commit); err != nil {
-		return nil, err
-	}
-	tx, err := db.pool.BeginTx(ctx, options)
-	if err != nil {
-		return nil, err
-	}
-	return &settlingTx{Tx: tx, db: db, commit: commit}, nil
-}
-
-// settlingTx settles after its commit. Its nested transactions are savepoints, which commit
-// nothing.
-type settlingTx struct {
-	pgx.Tx
-	db     *DB
-	commit statements
-}
-
-func (tx *settlingTx) Commit(ctx context.Context) error {
-	err := tx.Tx.Commit(ctx)
-	tx.db.settle(ctx, tx.commit, err)
 	return err
 }
