@@ -1,29 +1,31 @@
 // Package memo is a typed, distributed read-through cache for the results of Go functions, with
 // tag-based invalidation and automatic dependency tracking.
 //
-// A [Cache] wraps a function that loads a value, such as a SQL query. The function runs once in the
+// A [Cache] holds the results of a function, such as a SQL query. The function runs once in the
 // cluster, however many callers ask (singleflight, or cache stampede protection). Each key has one
 // owner, and other members keep its value in a near cache, so most Gets never leave the process.
 //
-// Create one [Tags] for each [node.Node], and one Cache for each function. Do the same on every
-// member:
+// Start a member, and create one Cache for each function. Do the same in every process:
 //
-//	tags, err := memo.NewTags(n, node.GroupConfig{Replicas: 2})
+//	tags, err := memo.Start(ctx)
 //	…
+//	defer tags.Leave()
 //	names, err := memo.New(tags, "names", memo.Config[int, string]{
 //		GroupConfig: node.GroupConfig{TTL: time.Hour},
-//		Load: func(ctx context.Context, id int) (name string, err error) {
-//			err = db.QueryRowContext(ctx, "SELECT name FROM users WHERE id = ?", id).Scan(&name)
-//			if errors.Is(err, sql.ErrNoRows) {
-//				err = node.ErrNotFound
-//			}
-//			return name, err
-//		},
+//		NotFound:    sql.ErrNoRows,
+//	})
+//	…
+//	name, err := names.GetOrLoad(ctx, id, func(ctx context.Context) (name string, err error) {
+//		err = db.QueryRowContext(ctx, "SELECT name FROM users WHERE id = ?", id).Scan(&name)
+//		return name, err
 //	})
 //
-// Read with [Cache.Get] or [Cache.GetMany]. After you commit a change to the database, invalidate
-// the key with [Cache.Remove]. With PostgreSQL, package [github.com/p2pcache/p2pcache/node/pgmemo]
-// does that for you.
+// After you commit a change to the database, invalidate the key with [Cache.Remove]. With
+// PostgreSQL, package [github.com/p2pcache/p2pcache/node/pgmemo] does that for you.
+//
+// A cache can instead have one function for all keys, [Config.Load], which any member can run in
+// the background. Then read with [Cache.Get] or [Cache.GetMany]. Below, a loader is either kind of
+// function, and a Get is any of these calls.
 //
 // With [Config.Local], each member instead loads and keeps its own values, with the same
 // invalidation. That suits values that cannot be encoded, or are cheaper to compute than to fetch.
@@ -62,15 +64,15 @@
 // and StaleIfError (stale-if-error) of its own cache apply. A value that was built from a stale
 // value is cached for up to a second, and its stale times count from that value's expiry.
 //
-// If a loader reads several values that are in the last third of their TTL, they are refreshed
-// together in the background. A list is thus reloaded a few times per TTL, instead of once for each
-// row that expires.
+// If a loader reads several values of a [Config.Load] that are in the last third of their TTL, they
+// are refreshed together in the background. A list is thus reloaded a few times per TTL, instead of
+// once for each row that expires.
 //
 // # Errors
 //
-// A loader returns [node.ErrNotFound] for a missing key. Set NegativeTTL to cache that result
-// (negative caching). Other errors are not cached. If a nested Get fails and the loader returns a
-// value anyway, that value is not cached either.
+// A loader returns [node.ErrNotFound] or [Config.NotFound] for a missing key. Set NegativeTTL to
+// cache that result (negative caching). Other errors are not cached. If a nested Get fails and the
+// loader returns a value anyway, that value is not cached either.
 //
 // A value that cannot be cached is no error, unless [Config.Strict] is set. [errors.Is] matches a
 // loader's errors on every member: see [node.OriginError].
@@ -144,7 +146,10 @@ package memo
 // Files:
 //
 //	memo.go          Cache
+//	start.go         a member in one call
 //	get.go           the path of a Get
+//	getorload.go     a Get whose caller has the function
+//	calls.go         the waiting callers that have one
 //	bypass.go        a Get that skips the cache
 //	renew.go         which values a Get may return, and how it gets a newer one
 //	own.go           values that a member loads for itself, as in a Local cache

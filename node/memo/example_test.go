@@ -246,3 +246,30 @@ func ExampleDepend() {
 	// by Tom <nil>
 	// by Thomas <nil>
 }
+
+// This example passes the query with each call.
+func ExampleCache_GetOrLoad() {
+	ctx := context.Background()
+	db := map[int]string{1: "Tom"}
+
+	tags, err := memo.Start(ctx)
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer tags.Leave()
+	names, err := memo.New(tags, "names", memo.Config[int, string]{})
+	if err != nil {
+		log.Panic(err)
+	}
+
+	for _, id := range []int{1, 1} {
+		fmt.Println(names.GetOrLoad(ctx, id, func(context.Context) (string, error) {
+			fmt.Println("query for", id)
+			return db[id], nil
+		}))
+	}
+	// Output:
+	// query for 1
+	// Tom <nil>
+	// Tom <nil>
+}
