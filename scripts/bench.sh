@@ -2,13 +2,14 @@
 # Measures p2pcache beside what a user would pick instead. See usage below.
 set -euo pipefail
 
-readonly all=(shop production blog handoff postgres remote local encryption memcached downloads snapshot costs deploys hitratio)
+readonly all=(shop getorload production blog handoff postgres remote local encryption memcached downloads snapshot costs deploys hitratio)
 
 usage() {
   cat <<'EOF'
 usage: scripts/bench.sh [OPTION...] [BENCHMARK...] [FLAG...]
 
   shop        three instances with node/memo over PostgreSQL, beside Redis with rueidis and go-redis
+  getorload   hits, cold misses and updates with a function in each call, beside rueidisaside
   production  workloads of production caches, beside Redis, memcached and groupcache
   blog        a blog with GORM and sqlcache, beside no cache
   handoff     a member with a million entries leaves under traffic
@@ -106,7 +107,7 @@ install_servers() {
   need redis-server memcached
   if is_chosen shop production blog handoff; then need ip=iproute2; fi
   if is_chosen downloads; then need nginx; fi
-  if is_chosen shop blog postgres encryption && ! command -v initdb >/dev/null; then
+  if is_chosen shop getorload blog postgres encryption && ! command -v initdb >/dev/null; then
     need '/usr/lib/postgresql/*/bin/initdb=postgresql' # Debian keeps it out of PATH
   fi
 }
@@ -127,13 +128,15 @@ build() {
 # The commit's own benchmarks would do other work.
 build_baseline() {
   local -r root=$PWD source=$PWD/bin/baseline/$1
+  local tags=''
   rm -rf "$source"
   mkdir -p "$source"
   git archive "$1" | tar -x -f - -C "$source"
   rm -f "$source"/{node/*,internal/pages}/go.mod # the benchmarks take these packages from the library
   cp scripts/go.work scripts/go.work.sum "$source"
   go work edit -dropuse . -use "$root/scripts" -replace "github.com/p2pcache/p2pcache=$source" "$source/go.work"
-  GOWORK=$source/go.work go -C scripts test -c -vet=off -o "$root/bin/$1.test" ./bench
+  if ! [ -f "$source/node/memo/getorload.go" ]; then tags=nogetorload; fi
+  GOWORK=$source/go.work go -C scripts test -c -vet=off -tags "$tags" -o "$root/bin/$1.test" ./bench
 }
 
 # add_baselines builds the commits among the baselines, and passes all baselines to the benchmarks.
@@ -186,6 +189,10 @@ run() {
         measure Bestsellers 3 500ms -heap 16 -rate 0 -warm-up 300ms &&
         measure SharedRows 3 500ms -heap 16 -rate 0 &&
         measure MemoHit 3 300ms
+      ;;
+    getorload)
+      measure GetOrLoad 3 3s -heap 16 -rate 0 -turn-time 3s &&
+        measure GetOrLoadHit 3 1s
       ;;
     production) measure Production 3 1s -heap 16 ;;
     blog)
