@@ -16,8 +16,12 @@ func (db *DB) Begin(ctx context.Context) (pgx.Tx, error) { return db.BeginTx(ctx
 
 // BeginTx is that of the pool. Unless the options say [pgx.ReadOnly], the transaction's Commit
 // waits like any write through the [DB]. Its queries are not tracked, so in a Load, BeginTx fails
-// with [ErrUntracked]. If the function of a [memo.Cache.GetOrLoad] uses a transaction that its
-// caller has begun here, its result is neither cached nor given to another caller.
+// with [ErrUntracked].
+//
+// The function of a [memo.Cache.GetOrLoad] may use a transaction that its caller has begun here. If
+// it passes its context to Query, QueryRow, Exec or SendBatch, its result is neither cached nor
+// shared, and the next caller of the key runs its own function afterwards. The transaction cannot
+// see what is read through its Conn or LargeObjects, so prefer [memo.Tags.SetBypass].
 func (db *DB) BeginTx(ctx context.Context, options pgx.TxOptions) (pgx.Tx, error) {
 	if db.isInLoad(ctx) {
 		return nil, fmt.Errorf("pgmemo: %w", untracked("the queries of a transaction are not tracked; in a Load function, run them through the DB"))
@@ -33,7 +37,7 @@ func (db *DB) BeginTx(ctx context.Context, options pgx.TxOptions) (pgx.Tx, error
 	if err != nil {
 		return nil, err
 	}
-	return &settlingTx{Tx: privateTx{tx}, db: db, commit: commit}, nil
+	return &settlingTx{Tx: privateTx{tx, db}, db: db, commit: commit}, nil
 }
 
 // settlingTx settles after its commit. Its nested transactions are savepoints, which commit
@@ -52,12 +56,16 @@ func (tx *settlingTx) Commit(ctx context.Context) error {
 
 // privateTx keeps what a loader reads in a transaction from the cache and from other callers. The
 // function of a GetOrLoad may have captured the transaction, whose writes may yet be rolled back.
-type privateTx struct{ pgx.Tx }
+type privateTx struct {
+	pgx.Tx
+	db *DB
+}
 
-// keepPrivate does nothing unless ctx is a loader's.
-func keepPrivate(ctx context.Context) {
-	node.SetPrivate(ctx)
-	memo.SetTTL(ctx, -1)
+func (tx privateTx) keepPrivate(ctx context.Context) {
+	if tx.db.isInLoad(ctx) { // the loader of a plain group may have begun the transaction itself
+		node.SetPrivate(ctx)
+		memo.SetTTL(ctx, -1)
+	}
 }
 
 func (tx privateTx) Begin(ctx context.Context) (pgx.Tx, error) {
@@ -65,25 +73,25 @@ func (tx privateTx) Begin(ctx context.Context) (pgx.Tx, error) {
 	if err != nil {
 		return nil, err
 	}
-	return privateTx{nested}, nil
+	return privateTx{nested, tx.db}, nil
 }
 
 func (tx privateTx) Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error) {
-	keepPrivate(ctx)
+	tx.keepPrivate(ctx)
 	return tx.Tx.Exec(ctx, sql, args...)
 }
 
 func (tx privateTx) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error) {
-	keepPrivate(ctx)
+	tx.keepPrivate(ctx)
 	return tx.Tx.Query(ctx, sql, args...)
 }
 
 func (tx privateTx) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
-	keepPrivate(ctx)
+	tx.keepPrivate(ctx)
 	return tx.Tx.QueryRow(ctx, sql, args...)
 }
 
 func (tx privateTx) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
-	keepPrivate(ctx)
+	tx.keepPrivate(ctx)
 	return tx.Tx.SendBatch(ctx, b)
 }

@@ -55,3 +55,19 @@ func TestGetOrLoadTracksItsQueriesAndCachesNothingFromATransaction(t *testing.T)
 	want(0, first, 1, 4)
 	want(1, second, 1, 4)
 }
+
+func TestTheLoaderOfAPlainGroupMayBeginATransaction(t *testing.T) {
+	m := startCluster(t, startDatabase(t, increments), 1, syncOnly).members[0]
+	loads := 0
+	load := func(ctx context.Context, _ string) (node.Value, error) {
+		loads++
+		return node.Value{}, pgx.BeginFunc(ctx, m.db, func(tx pgx.Tx) error { return errorOf(tx.Exec(ctx, "SELECT 1")) })
+	}
+	g := must(m.node.NewGroup("plain", node.GroupConfig{Load: load, LoadTimeout: patience}))(t)
+	nodetest.WaitAgreed(t, m.node)
+	for range 2 {
+		if must(g.Get(within(t), "key"))(t); loads != 1 {
+			t.Errorf("%d loads", loads)
+		}
+	}
+}

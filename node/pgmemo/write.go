@@ -104,7 +104,7 @@ func (db *DB) sendOutsideLoad(ctx context.Context, s statements, b *pgx.Batch) p
 	}
 	results := &settlingBatch{BatchResults: db.pool.SendBatch(ctx, b)}
 	if tx := results.BatchResults.Tx(); tx != nil {
-		results.tx = &settlingTx{Tx: privateTx{tx}, db: db, commit: knownWrite}
+		results.tx = &settlingTx{Tx: privateTx{tx, db}, db: db, commit: knownWrite}
 	} else {
 		results.settle = func(err error) { db.settle(ctx, s, err) }
 	}
