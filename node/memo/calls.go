@@ -9,9 +9,8 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 )
 
-// busyPatience is how long a job waits for a call that runs another job. That job may be waiting
-// for this one, through a nested Get.
-const busyPatience = time.Second
+// busyPoll is how often a load that waits for a busy call looks whether it still can.
+const busyPoll = 5 * time.Millisecond
 
 // calls has the calls of GetOrLoad and GetManyOrLoad that wait on this member. The zero value is
 // ready to use.
@@ -26,14 +25,16 @@ type call[K comparable, V any] struct {
 	jobs   chan *job[K, V]
 	ended  chan struct{}
 	offers map[string]*offer[K, V]
-	isBusy bool // its function is running; guarded by calls.mu
+
+	// running is that of the job for which its function is running, or nil. calls.mu guards it.
+	running *keystate.Run
 }
 
 // offer is one key of a call.
 type offer[K comparable, V any] struct {
 	call *call[K, V]
 
-	// calls.mu guards these until the call has ended.
+	// calls.mu guards these.
 	isTaken   bool       // the function runs for the key, or has run
 	result    *loaded[V] // nil until the function has returned
 	isPrivate bool       // see node.SetPrivate
@@ -95,12 +96,17 @@ func (cs *calls[K, V]) isOffered(name string) bool {
 	return slices.ContainsFunc(cs.offers[name], (*offer[K, V]).isOpenLocked)
 }
 
-func (o *offer[K, V]) isOpenLocked() bool { return !o.isTaken && o.call.ctx.Err() == nil }
+// isOpenLocked is false while the call runs a function that has made a nested Get, because that Get
+// may be waiting for the key.
+func (o *offer[K, V]) isOpenLocked() bool {
+	return !o.isTaken && o.call.ctx.Err() == nil && !o.call.running.Nests()
+}
 
-func (cs *calls[K, V]) stateOf(o *offer[K, V]) (isTaken, isPrivate bool) {
+// read returns a copy of an offer.
+func (cs *calls[K, V]) read(o *offer[K, V]) offer[K, V] {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	return o.isTaken, o.isPrivate
+	return *o
 }
 
 // choose returns a call that can run one of some loads, or nil. It prefers one that is not busy.
@@ -111,7 +117,7 @@ func (cs *calls[K, V]) choose(loads []*load[K, V]) (chosen *call[K, V]) {
 		for _, o := range cs.offers[l.name] {
 			switch {
 			case !o.isOpenLocked():
-			case !o.call.isBusy:
+			case o.call.running == nil:
 				return o.call
 			case chosen == nil:
 				chosen = o.call
@@ -127,45 +133,53 @@ func (cs *calls[K, V]) run(ctx context.Context, loads []*load[K, V]) (unsure []*
 	for _, l := range loads {
 		l.err = keystate.ErrNoLoader
 	}
-	for c := cs.choose(loads); c != nil; c = cs.choose(loads) {
+	for c := cs.choose(loads); c != nil && ctx.Err() == nil; c = cs.choose(loads) {
 		j := &job[K, V]{ctx: ctx, loads: loads, done: make(chan struct{})}
 		select {
 		case c.jobs <- j:
 			<-j.done
 			return j.unsure, true
 		case <-c.ended:
-		case <-time.After(busyPatience):
-			return nil, false
+		case <-time.After(busyPoll):
 		}
 	}
 	return nil, false
 }
 
-// take returns the loads that a call has to run, and notes that it does.
-func (cs *calls[K, V]) take(c *call[K, V], loads []*load[K, V]) (taken []*load[K, V]) {
+// take returns the loads of a job that a call has to run, and notes that it does.
+func (cs *calls[K, V]) take(c *call[K, V], j *job[K, V]) (taken []*load[K, V]) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	for _, l := range loads {
+	for _, l := range j.loads {
 		if o := c.offers[l.name]; o != nil && !o.isTaken {
-			o.isTaken = true
+			o.isTaken, l.offer = true, o
+			c.running = keystate.RunOf(j.ctx)
 			taken = append(taken, l)
 		}
 	}
-	c.isBusy = len(taken) > 0
 	return taken
 }
 
-// finish notes the results of the loads that a call has taken. Those that are unsure stay offered.
+// finish notes the results of the loads that a call has taken. Those that are unsure have none.
 func (cs *calls[K, V]) finish(c *call[K, V], loads, unsure []*load[K, V], isPrivate bool) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	c.isBusy = false
+	c.running = nil
 	for _, l := range loads {
-		o := c.offers[l.name]
-		o.result, o.isPrivate = new(l.loaded), isPrivate
+		l.offer.result, l.offer.isPrivate = new(l.loaded), isPrivate
 	}
 	for _, l := range unsure {
-		o := c.offers[l.name]
-		*o = offer[K, V]{call: c}
+		*l.offer = offer[K, V]{call: c}
+	}
+}
+
+// reopen lets the calls that have run some loads of a batch run them again, in smaller batches.
+func (cs *calls[K, V]) reopen(loads []*load[K, V]) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	for _, l := range loads {
+		if l.offer != nil {
+			l.offer.isTaken = false
+		}
 	}
 }

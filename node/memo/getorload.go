@@ -94,7 +94,7 @@ func (c *Cache[K, V]) serve(call *call[K, V], with loader[K, V], found <-chan st
 // runJob calls the function of a call for those loads of a job that the call has offered.
 func (c *Cache[K, V]) runJob(call *call[K, V], j *job[K, V], with loader[K, V]) {
 	defer close(j.done)
-	loads := c.calls.take(call, j.loads)
+	loads := c.calls.take(call, j)
 	if len(loads) == 0 {
 		return
 	}
@@ -106,7 +106,7 @@ func (c *Cache[K, V]) runJob(call *call[K, V], j *job[K, V], with loader[K, V]) 
 
 	j.unsure = unsure
 	for _, l := range loads {
-		hasGivenUp := l.err != nil && deadline.Err(call.ctx) != nil
+		hasGivenUp := l.err != nil && (deadline.Err(call.ctx) != nil || c.inner.Err() != nil)
 		if hasGivenUp || isPrivate {
 			l.loaded = loaded[V]{err: keystate.ErrNoLoader}
 		}
@@ -122,7 +122,9 @@ func (c *Cache[K, V]) retryWithoutLoader(l *lookup[K, V]) bool {
 	}
 	l.retries++
 	switch {
-	case l.source == fromType || l.retries >= maxRejections:
+	case l.retries >= maxRejections: // its own call may be busy
+		l.source, l.pause = fromHere, busyPoll
+	case l.source == fromType:
 		l.source = fromHere
 	case l.isGranted: // the owner may have given the lease to another member since
 		l.source = fromOwner
@@ -134,15 +136,16 @@ func (c *Cache[K, V]) retryWithoutLoader(l *lookup[K, V]) bool {
 
 func (c *Cache[K, V]) canLoad(l *lookup[K, V]) bool { return l.offer != nil || c.loader.exists() }
 
-// endIfTaken ends a lookup whose own function has been called, and reports whether it did. The
-// call may always return that result. But the lookup first reads once more, to get it with its tags.
-func (c *Cache[K, V]) endIfTaken(l *lookup[K, V]) bool {
+// endIfLoaded ends a lookup whose own function has returned, and reports whether it did. The call
+// may always return that result. But the lookup first has one read to get it with its tags.
+func (c *Cache[K, V]) endIfLoaded(l *lookup[K, V]) bool {
 	if l.offer == nil {
 		return false
 	}
-	isTaken, isPrivate := c.calls.stateOf(l.offer)
-	if !isPrivate && !l.wasTaken {
-		l.wasTaken = isTaken
+	o := c.calls.read(l.offer)
+	isDone := o.isTaken && o.result != nil && (l.wasTaken || o.isPrivate)
+	if !isDone {
+		l.wasTaken = o.isTaken
 		return false
 	}
 	l.err = keystate.ErrNoLoader
@@ -152,14 +155,16 @@ func (c *Cache[K, V]) endIfTaken(l *lookup[K, V]) bool {
 // takeOwnResult ends a lookup with what the caller's own function has returned, unless the lookup
 // has a better result. Usually it has that same value, with its tags.
 func (c *Cache[K, V]) takeOwnResult(ctx context.Context, l *lookup[K, V]) {
-	own := l.offer.result
-	if l.offer.isPrivate {
+	o := c.calls.read(l.offer)
+	own := o.result
+	if o.isPrivate {
 		l.err = keystate.ErrNoLoader
 		origin.CallOf(ctx).SetPrivate() // for a value that is built from this one
 	}
 	isRefused := c.cfg.Strict && l.err != nil && !errors.Is(l.err, keystate.ErrNoLoader)
 	switch {
 	case own == nil:
+	case own.err != nil && errors.Is(l.err, node.ErrClosed): // that has cancelled the function
 	case own.err != nil && l.err != nil:
 		l.err = &node.OriginError{Err: own.err}
 		l.ownErr = own.err

@@ -555,3 +555,58 @@ func TestAHitOfGetOrLoadAllocatesNothing(t *testing.T) {
 		t.Errorf("%v allocations", allocs)
 	}
 }
+
+func TestAFunctionMayGetALaterKeyOfItsOwnBatch(t *testing.T) {
+	withSharedCaches(t, func(cfg *memo.Config[int, int]) { cfg.MaxLoadKeys = 4 }, func(t *testing.T, r rowCaches) {
+		began, ids := time.Now(), sequence(0, 12)
+		found, err := r.on[0].GetManyOrLoad(t.Context(), ids, func(ctx context.Context, own []int) (map[int]int, error) {
+			time.Sleep(time.Millisecond)
+			values := make(map[int]int)
+			for _, id := range own {
+				values[id] = id
+			}
+			_, err := r.on[0].GetMany(ctx, slices.DeleteFunc(slices.Clone(ids), func(id int) bool { return id <= slices.Max(own) }))
+			return values, err
+		})
+		if took := time.Since(began); len(found) != len(ids) || err != nil || took > time.Second/2 {
+			t.Errorf("GetManyOrLoad = %v, %v after %v", found, err, took)
+		}
+	})
+}
+
+func TestABatchWithTooManyTagsIsSplitAndCached(t *testing.T) {
+	withRowCaches(t, onlyLocal, func(t *testing.T, r rowCaches) {
+		load := func(ctx context.Context, ids []int) (values map[int]int, err error) {
+			r.db.queries.Add(1)
+			values = make(map[int]int)
+			for _, id := range ids {
+				var tags []string
+				for i := range memo.MaxTags/2 + 1 {
+					tags = append(tags, fmt.Sprint(id, "/", i))
+				}
+				values[id], err = id, errors.Join(err, memo.Depend(ctx, tags...))
+			}
+			return values, err
+		}
+		for range 2 {
+			must(r.on[0].GetManyOrLoad(t.Context(), []int{1, 2}, load))(t)
+		}
+		r.wantQueries(3)
+	})
+}
+
+func TestTheFunctionEndsWithItsLoad(t *testing.T) {
+	cfg := memo.Config[int, int]{GroupConfig: node.GroupConfig{LoadTimeout: time.Second, MaxLoadTime: time.Minute}}
+	withRowCaches(t, cfg, func(t *testing.T, r rowCaches) {
+		untilCancelled := func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
+		began := time.Now()
+		if got := <-r.hang(t.Context(), 0, 1, untilCancelled); time.Since(began) > 2*time.Second {
+			t.Errorf("without progress, the call ends with %v after %v", got, time.Since(began))
+		}
+		ended := r.hang(t.Context(), 0, 2, untilCancelled)
+		r.check(r.nodes[0].Close())
+		if got := <-ended; got != fmt.Sprint("0 ", node.ErrClosed) {
+			t.Errorf("after Close, the call ends with %v", got)
+		}
+	})
+}

@@ -40,7 +40,7 @@ const (
 // renew checks the entries of some lookups, and replaces those that the Get may not return.
 func (c *Cache[K, V]) renew(ctx context.Context, by *caller, open []*lookup[K, V]) {
 	for open = c.check(ctx, by, open); len(open) > 0; open = c.check(ctx, by, open) {
-		open = slices.DeleteFunc(open, c.endIfTaken)
+		open = slices.DeleteFunc(open, c.endIfLoaded)
 		pauseFor(ctx, open)
 		c.read(ctx, by, open)
 		c.loadHere(ctx, by, open)

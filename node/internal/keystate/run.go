@@ -324,6 +324,9 @@ func (r *Run) NoteGet() {
 	}
 }
 
+// Nests reports whether NoteGet was called. r may be nil.
+func (r *Run) Nests() bool { return r != nil && r.nests.Load() }
+
 // NoteMayGet must be called before another member runs the Run's Loader. The remote Loader may Get
 // another key of the same batch, without a call of NoteGet on this member.
 func (r *Run) NoteMayGet() {

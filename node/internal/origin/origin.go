@@ -6,6 +6,7 @@
 //	hung.go      calls that ignore the end of their context
 //	health.go    whether the origin is failing, and whether only on this member
 //	recall.go    keys that a lessee loads in place of this member
+//	volunteer.go the context of a caller's function that runs in place of the Loader
 //	job.go       calls delegated to another member when the origin fails only on this one
 //
 // A load is not tied to any caller. If all its callers have left, it keeps its slot until another
@@ -445,15 +446,6 @@ type callKey struct{}
 func CallOf(ctx context.Context) *Call {
 	c, _ := ctx.Value(callKey{}).(*Call)
 	return c
-}
-
-// ContextFor returns the context for a caller's function that runs in place of a Loader. It has the
-// values and the cancellation of the caller's context, and the Call and the deadline of the
-// Loader's. It does not end with the load, because the caller still needs the result.
-func ContextFor(caller, loader context.Context) (context.Context, context.CancelFunc) {
-	ctx := context.WithValue(keystate.WithRun(caller, keystate.RunOf(loader)), callKey{}, CallOf(loader))
-	end, _ := loader.Deadline()
-	return context.WithDeadline(ctx, end)
 }
 
 // Previous returns the last value that the Loader has returned for the key, if there is one.
