@@ -22,8 +22,8 @@ var errNilLoad = errors.New("memo: the load function must not be nil")
 //
 // load runs at most once, on the caller's goroutine, before GetOrLoad returns. Its context is ctx,
 // limited by the cache's LoadTimeout. Pass that context to nested calls, [Depend] and [SetTTL]. If
-// load fails, GetOrLoad returns its error unchanged, unless that means "not found": see
-// [Config.NotFound]. The callers that have waited for it get a [node.OriginError].
+// load fails, GetOrLoad returns both of its results unchanged, unless the error means "not found":
+// see [Config.NotFound]. The callers that have waited for it get only a [node.OriginError].
 //
 // No load can run in the background. So if a value is stale or due for a refresh, one caller
 // reloads it, while the others get the cached value. In all else, GetOrLoad is like [Cache.Get].
@@ -167,7 +167,7 @@ func (c *Cache[K, V]) takeOwnResult(ctx context.Context, l *lookup[K, V]) {
 	case own.err != nil && errors.Is(l.err, node.ErrClosed): // that has cancelled the function
 	case own.err != nil && l.err != nil:
 		l.err = &node.OriginError{Err: own.err}
-		l.ownErr = own.err
+		l.failure = own
 	case own.err == nil && !isRefused && (l.err != nil || l.from == keystate.FromStale):
 		// Its tags are unknown here, so nothing that is built from it may be cached.
 		h := head{flags: uncached | unkept, stamps: []stamp{{Key: c.cacheTag}}}

@@ -331,11 +331,14 @@ func TestCallersShareTheErrorOfAFunction(t *testing.T) {
 		var unchanged atomic.Int64
 		for i := range 9 {
 			callers.Go(func() {
-				_, err := r.get(t.Context(), i%3, 1)
+				partial, err := r.on[i%3].GetOrLoad(t.Context(), 1, func(ctx context.Context) (int, error) {
+					_, err := r.db.row(ctx, 1)
+					return 7, err
+				})
 				if !errors.Is(err, errDown) {
 					t.Errorf("GetOrLoad fails with %v", err)
 				}
-				if err == errDown { //nolint:errorlint // the caller that has loaded
+				if err == errDown && partial == 7 { //nolint:errorlint // the caller that has loaded
 					unchanged.Add(1)
 				}
 			})
