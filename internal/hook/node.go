@@ -35,6 +35,9 @@ type Node interface {
 	// with the secret. stop is called once the node closes, and Close waits for it.
 	ServePages(pages http.Handler, stop func())
 
+	// AdminHandler returns the handler that create has returned in the first call.
+	AdminHandler(create func() http.Handler) http.Handler
+
 	// View describes the view that the members have agreed on.
 	View() View
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/internal/setting"
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/nodeadmin"
 )
 
 // Start starts a member of the cluster that the environment describes, and returns its [Tags] for
@@ -17,8 +18,8 @@ import (
 // [node.ConfigFromEnv] lists the variables. Without any, the member runs alone and opens no port.
 // Unless P2PCACHE_LOG_LEVEL is set, Start logs one line with the address for the command p2pcache.
 //
-// Start is short for [node.ConfigFromEnv], [node.Start], and [NewTags] with two replicas. Call
-// those instead if you need other settings.
+// Start is short for [node.ConfigFromEnv], [node.Start], [NewTags] with two replicas, and
+// [nodeadmin.Handler]. Call those instead if you need other settings.
 func Start(ctx context.Context) (*Tags, error) {
 	cfg, err := node.ConfigFromEnv()
 	if err != nil {
@@ -32,6 +33,7 @@ func Start(ctx context.Context) (*Tags, error) {
 	if err != nil {
 		return nil, errors.Join(err, n.Leave(context.Background()))
 	}
+	nodeadmin.Handler(n) // from here on, the member's own port answers the command p2pcache
 	if os.Getenv(setting.VariableOf("log-level")) == "" {
 		logAddress(cfg.Logger.Level(zerolog.InfoLevel), n.Self())
 	}

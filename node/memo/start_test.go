@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"net/http"
 	"strings"
 	"testing"
 
@@ -26,6 +27,10 @@ func TestAnOperatorFindsAStartedMemberAndGetsItsValues(t *testing.T) {
 	_, rest, _ := strings.Cut(log.buf.String(), "p2pcache members --server ")
 	log.mu.Unlock()
 	address, _, _ := strings.Cut(rest, `"`)
+	members := must(http.Get("http://" + address + "/debug/cluster"))(t)
+	if members.Body.Close(); members.StatusCode != http.StatusOK {
+		t.Errorf("the list of members: %s", members.Status)
+	}
 	client := must(node.NewClient(node.ClientConfig{Server: address}))(t)
 	defer client.Close()
 	if v, err := client.Get(ctx, "names", "1"); v.String() != `["Tom"]` || err != nil {

@@ -19,7 +19,7 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 )
 
-// Handler returns the admin handler of a node. Call it once per node. It serves:
+// Handler returns the admin handler of a node. Further calls return the same one. It serves:
 //
 //   - /: the dashboard.
 //   - /metrics: metrics in the Prometheus text format.
@@ -62,6 +62,10 @@ import (
 // groups with those of the next member, and logs each difference once. It logs when a kind of
 // [node.Problem] has ended.
 func Handler(n *node.Node) http.Handler {
+	return hook.Of(n).AdminHandler(func() http.Handler { return newHandler(n) })
+}
+
+func newHandler(n *node.Node) http.Handler {
 	hooks := hook.Of(n)
 	p := pages.New(pages.Config{Keys: hooks.PageKeys(), Operator: true})
 	p.Show(pages.Of(n), n.Logger())
