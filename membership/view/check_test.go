@@ -75,6 +75,9 @@ func (w *world) check(p *process) {
 		p.committed, p.commits = cmp.Or(p.commits, p.committed), nil
 		p.self, p.record, p.hasEntries, p.missed = self, nil, false, nil
 	}
+	if known, until := p.node.Known(); known == nil && until > p.clock() {
+		w.fatalf("%s is the client of a cluster whose members it does not know", p.describe())
+	}
 	if p.record == nil || p.record.Tag != p.view().Tag || p.cleared != p.node.Cleared {
 		w.tracef("%s", p.describe())
 		w.checkHistory(p)

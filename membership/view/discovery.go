@@ -73,7 +73,7 @@ func (n *Node) SetContacts(now Time, seeds, contacts []string) {
 // Known returns the views of a cluster that this process is not a member of, or nil. It also
 // returns until when that cluster counts as working. The process can be its client meanwhile.
 func (n *Node) Known() (h History, until Time) {
-	if n.workingAt == 0 {
+	if n.known == nil || n.workingAt == 0 { // a greeting may say that it works, but lack its views
 		return n.known, 0
 	}
 	return n.known, n.workingAt + newsTerms*n.profile.Term
