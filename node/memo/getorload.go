@@ -114,8 +114,8 @@ func (c *Cache[K, V]) runJob(call *call[K, V], j *job[K, V], with loader[K, V]) 
 }
 
 // retryWithoutLoader prepares a lookup whose load has found no function to try again, and reports
-// whether it should. A recall must not give up while a call waits here: that may have the lease, and
-// would load the key besides the next lessee.
+// whether it should. A recall must not give up while a call waits here: that may have the lease,
+// and would load the key besides the next lessee.
 func (c *Cache[K, V]) retryWithoutLoader(l *lookup[K, V]) bool {
 	if !c.canLoad(l) && !c.calls.isOffered(l.name) {
 		return false

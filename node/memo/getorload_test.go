@@ -120,7 +120,7 @@ func TestAnotherCallerLoadsIfTheFirstGivesUpOrPanics(t *testing.T) {
 	withSharedCaches(t, nil, func(t *testing.T, r rowCaches) {
 		for id := range 12 {
 			ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
-			want := "0 context deadline exceeded"
+			want := "1 context deadline exceeded"
 			if id >= 6 {
 				want = "broken"
 			}

@@ -181,7 +181,7 @@ func (c *Cache[K, V]) recalled(by *caller, l *lookup[K, V]) origin.Recalled {
 	switch {
 	case errors.Is(l.err, node.ErrTooLarge): // the owner may have another limit
 		return origin.Recalled{}
-	case errors.Is(l.err, keystate.ErrNoLoader):
+	case errors.Is(l.err, keystate.ErrNoLoader): // the owner may have a volunteer
 		return origin.Recalled{}
 	case ofLoader && l.isRead:
 		return origin.Recalled{Err: failed.Err, Mark: l.mark, IsAnswered: true, IsNew: l.isLoadedAfter(by)}

@@ -52,15 +52,15 @@ type Options struct {
 	// Lessee lets nested Gets load keys on their own member, under a lease. It needs Own.
 	Lessee loadlease.Lessee
 
-	// NeedsVolunteers says that only the functions of waiting callers can load the group's keys: see
-	// keystate.WithVolunteer. Without one, a load fails with keystate.ErrNoLoader.
+	// NeedsVolunteers says that only the functions of waiting callers can load the group's keys:
+	// see keystate.WithVolunteer. Without one, a load fails with keystate.ErrNoLoader.
 	NeedsVolunteers bool
 
 	// Show answers the Gets of clients outside the cluster, which cannot use the stored values.
 	Show func(ctx context.Context, key string) ([]byte, error)
 
-	// Local makes a group that has only the loads of Own. Other members are told that this one lacks
-	// the group, and a removal only calls BeforeRemoval.
+	// Local makes a group that has only the loads of Own. Other members are told that this one
+	// lacks the group, and a removal only calls BeforeRemoval.
 	Local bool
 
 	// LoadsHere keeps the group's loads from being delegated to other members.

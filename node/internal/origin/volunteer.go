@@ -8,8 +8,8 @@ import (
 )
 
 // ContextFor returns the context for a caller's function that runs in place of a Loader. It has the
-// values of the caller's context, and the Call of the Loader's. It ends with either, unless the load
-// is only dropped, because the caller still needs the result then.
+// values of the caller's context, and the Call of the Loader's. It ends with either, unless the
+// load is only dropped, because the caller still needs the result then.
 func ContextFor(caller, loader context.Context) (context.Context, context.CancelFunc) {
 	run := keystate.RunOf(loader)
 	ctx := context.WithValue(keystate.WithRun(caller, run), callKey{}, CallOf(loader))
