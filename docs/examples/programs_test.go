@@ -125,12 +125,19 @@ func firstLine(t *testing.T, binary string, env []string) string {
 }
 
 // runProgram builds a program with the dependencies of this module, and runs it in an empty folder.
+// It returns the standard output, without the log.
 func runProgram(t *testing.T, program string) string {
 	t.Helper()
 	dir := t.TempDir()
 	binary := filepath.Join(dir, "program")
 	command(t, ".", "go", "build", "-o", binary, writeSource(t, program))
-	return command(t, dir, binary)
+	cmd := exec.CommandContext(t.Context(), binary)
+	cmd.Dir, cmd.Stderr = dir, t.Output()
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(out)
 }
 
 func runTest(t *testing.T, code string) {

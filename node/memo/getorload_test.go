@@ -311,7 +311,7 @@ func TestARoutineErrorComesBackAsItselfAndIsCached(t *testing.T) {
 				loads++
 				return 0, fmt.Errorf("row 1: %w", sql.ErrNoRows)
 			})
-			if err != sql.ErrNoRows || loads != 1 { //nolint:errorlint // it must be the same
+			if err != sql.ErrNoRows || loads != 1 {
 				t.Errorf("GetOrLoad fails with %v after %d loads", err, loads)
 			}
 			if found, err := cache.GetMany(t.Context(), []int{1}); len(found) > 0 || err != nil {
@@ -338,7 +338,7 @@ func TestCallersShareTheErrorOfAFunction(t *testing.T) {
 				if !errors.Is(err, errDown) {
 					t.Errorf("GetOrLoad fails with %v", err)
 				}
-				if err == errDown && partial == 7 { //nolint:errorlint // the caller that has loaded
+				if err == errDown && partial == 7 { // the caller that has loaded
 					unchanged.Add(1)
 				}
 			})
