@@ -15,7 +15,7 @@ import (
 	"io"
 	"math/big"
 	"net"
-	"os"
+	"syscall"
 	"time"
 
 	"github.com/p2pcache/p2pcache/transport/internal/tlsconn"
@@ -146,7 +146,7 @@ func HandshakeError(cause error) error { return fmt.Errorf("TLS handshake with t
 // IsHangUp reports whether a read or a write has failed because the other side has closed or reset
 // the connection.
 func IsHangUp(err error) bool {
-	_, isReset := errors.AsType[*os.SyscallError](err)
+	_, isReset := errors.AsType[syscall.Errno](err)
 	return isReset || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
 }
 

@@ -2,6 +2,10 @@ package auth
 
 import (
 	"encoding/hex"
+	"io"
+	"net"
+	"os"
+	"syscall"
 	"testing"
 )
 
@@ -24,5 +28,21 @@ func TestTheKeyPairAndTheBindingAreFixed(t *testing.T) {
 	const wantBinding = "gocache/cfb41c1ee39c5fc40b5e337ec6a4c3563f1a7dadc012f9a8d2570df1df1a2136"
 	if got := h.binding(); got != wantBinding {
 		t.Errorf("the binding is %s, want %s", got, wantBinding)
+	}
+}
+
+func TestIsHangUpDoesNotDependOnHowAResetIsWrapped(t *testing.T) {
+	ofSocket := &net.OpError{Op: "write", Err: os.NewSyscallError("write", syscall.ECONNRESET)}
+	for err, want := range map[error]bool{
+		ofSocket:                           true,
+		syscall.ECONNRESET:                 true, // as from a simulated network
+		HandshakeError(syscall.ECONNRESET): true,
+		io.EOF:                             true,
+		os.ErrDeadlineExceeded:             false,
+		ErrBadAuth:                         false,
+	} {
+		if got := IsHangUp(err); got != want {
+			t.Errorf("IsHangUp(%v) = %v, want %v", err, got, want)
+		}
 	}
 }
