@@ -6,7 +6,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
+	"github.com/p2pcache/p2pcache/node/internal/origin"
 )
 
 // busyPoll is how often a load that waits for a busy call looks whether it still can.
@@ -35,9 +37,10 @@ type offer[K comparable, V any] struct {
 	call *call[K, V]
 
 	// calls.mu guards these.
-	isTaken   bool       // the function runs for the key, or has run
-	result    *loaded[V] // nil until the function has returned
-	isPrivate bool       // see node.SetPrivate
+	isTaken   bool        // the function runs for the key, or has run
+	result    *loaded[V]  // nil until the function has returned
+	isPrivate bool        // see node.SetPrivate
+	mark      expiry.Mark // see node.SetStale
 }
 
 // job asks a call to run its function. Until done is closed, only the call may use the loads.
@@ -161,12 +164,13 @@ func (cs *calls[K, V]) take(c *call[K, V], j *job[K, V]) (taken []*load[K, V]) {
 }
 
 // finish notes the results of the loads that a call has taken. Those that are unsure have none.
-func (cs *calls[K, V]) finish(c *call[K, V], loads, unsure []*load[K, V], isPrivate bool) {
+func (cs *calls[K, V]) finish(c *call[K, V], loads, unsure []*load[K, V], of *origin.Call) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	c.running = nil
 	for _, l := range loads {
-		l.offer.result, l.offer.isPrivate = new(l.loaded), isPrivate
+		l.offer.result = new(l.loaded)
+		l.offer.isPrivate, l.offer.mark = of.IsPrivate(), of.Stale()
 	}
 	for _, l := range unsure {
 		*l.offer = offer[K, V]{call: c}

@@ -101,13 +101,13 @@ func (c *Cache[K, V]) runJob(call *call[K, V], j *job[K, V], with loader[K, V]) 
 	ctx, cancel := origin.ContextFor(call.ctx, j.ctx)
 	defer cancel()
 	unsure := c.call(context.WithValue(ctx, dependenciesKey{}, dependenciesOf(j.ctx)), loads, with)
-	isPrivate := origin.CallOf(j.ctx).IsPrivate()
-	c.calls.finish(call, loads, unsure, isPrivate)
+	of := origin.CallOf(j.ctx)
+	c.calls.finish(call, loads, unsure, of)
 
 	j.unsure = unsure
 	for _, l := range loads {
 		hasGivenUp := l.err != nil && (deadline.Err(call.ctx) != nil || c.inner.Err() != nil)
-		if hasGivenUp || isPrivate {
+		if hasGivenUp || of.IsPrivate() {
 			l.loaded = loaded[V]{err: keystate.ErrNoLoader}
 		}
 	}
@@ -162,9 +162,15 @@ func (c *Cache[K, V]) takeOwnResult(ctx context.Context, l *lookup[K, V]) {
 		origin.CallOf(ctx).SetPrivate() // for a value that is built from this one
 	}
 	isRefused := c.cfg.Strict && l.err != nil && !errors.Is(l.err, keystate.ErrNoLoader)
+	hasMissedLoad := errors.Is(l.err, keystate.ErrNoLoader) && !o.isPrivate && ctx.Err() == nil
 	switch {
 	case own == nil:
 	case own.err != nil && errors.Is(l.err, node.ErrClosed): // that has cancelled the function
+	case own.err != nil && hasMissedLoad && l.staleValue.mayStandIn(c.store, o.mark):
+		// The function has failed in another caller's load, before this lookup could join that.
+		l.entry, l.err = l.staleValue, nil
+		l.from, l.life = keystate.FromStale, l.entry.lifeAt(c.store.Now())
+		l.noteRead(c.store.Now())
 	case own.err != nil && l.err != nil:
 		l.err = &node.OriginError{Err: own.err}
 		l.failure = own

@@ -291,8 +291,14 @@ func (s *staleValues[V]) orNil() keystate.StaleValues {
 // StaleValue implements keystate.StaleValues.
 func (s *staleValues[V]) StaleValue(key string, failed uint64) (keystate.Answer, bool) {
 	e := s.byKey[key]
-	if e == nil || s.store.Now() >= e.standsInUntil || s.store.Expiry.Forbids(expiry.Mark(failed)) {
+	if !e.mayStandIn(s.store, expiry.Mark(failed)) {
 		return keystate.Answer{}, false
 	}
 	return keystate.Answer{From: keystate.FromStale, Decoded: e}, true
+}
+
+// mayStandIn reports whether an expired entry may replace a load that has failed with a mark. e may
+// be nil.
+func (e *entry[V]) mayStandIn(store *visibility.Store, failed expiry.Mark) bool {
+	return e != nil && store.Now() < e.standsInUntil && !store.Expiry.Forbids(failed)
 }
