@@ -122,8 +122,8 @@ func (d *decoded[K, V]) put(key K, e *entry[V]) {
 		d.replaceLocked(oldKey, nil)
 	}
 	// A Get that was granted a lease before its recall must find e, or it would load the key again.
-	if old != nil && old.hasVersion() && e.kept == 0 {
-		e.kept = old.kept
+	if old != nil && old.hasVersion() && e.keptAt() == 0 {
+		e.kept.Store(old.kept.Load())
 	}
 	if old != nil && old.used.Load() {
 		e.used.Store(true)

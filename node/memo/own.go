@@ -81,7 +81,7 @@ func (c ownEntries[K, V]) Find(asked string, after keystate.Instant) (keystate.A
 	name, _ := cutName(asked)
 	key, _ := c.keys.parse(name) // it comes from this member
 	e := c.lastEntry(key, name)
-	if e == nil || e.kept <= after || e.name != name || (e.expires != 0 && c.store.Now() >= e.expires) {
+	if e == nil || e.keptAt() <= after || e.name != name || (e.expires != 0 && c.store.Now() >= e.expires) {
 		return keystate.Answer{}, false
 	}
 	return keystate.Answer{From: keystate.FromLocal, Decoded: e}, true
@@ -123,6 +123,9 @@ func (c ownEntries[K, V]) Load(ctx context.Context, keys []string, each func(i i
 			c.writeBack(e)
 		}
 		c.keepOwn(key, e)
+
+		// A Get that has begun since makeOwn may have missed the entry, and Find must return it.
+		e.kept.Store(int64(c.store.KeyState.Now()))
 		each(i, e, nil)
 	}
 }
@@ -200,8 +203,8 @@ func (c *Cache[K, V]) entryOf(l *load[K, V]) *entry[V] {
 
 // makeOwn sets the times of an entry that has a life left. began orders it among those of its key.
 func (c *Cache[K, V]) makeOwn(e *entry[V], began keystate.Instant, life time.Duration, stale expiry.Mark) {
-	e.isOwn, e.began, e.kept = true, began, c.store.KeyState.Now()
-	e.mark = stale
+	e.isOwn, e.began, e.mark = true, began, stale
+	e.kept.Store(int64(c.store.KeyState.Now()))
 	if life == 0 {
 		return
 	}

@@ -228,7 +228,7 @@ func (l *lookup[K, V]) discard() {
 	if l.staleValue == l.entry {
 		l.staleValue = nil
 	}
-	l.seen = max(l.seen, l.entry.kept)
+	l.seen = max(l.seen, l.entry.keptAt())
 	l.entry, l.unconfirmed = nil, nil
 	l.isExempt = false
 }
