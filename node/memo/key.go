@@ -1,11 +1,13 @@
 package memo
 
 import (
+	"bytes"
 	"encoding"
 	"errors"
 	"fmt"
 	"net/url"
 	"reflect"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -36,25 +38,26 @@ var (
 
 // keyTexts turns keys into text and back.
 type keyTexts[K comparable] struct {
-	isScalar  bool // K is no struct and no array
-	hasText   bool // a part of K has MarshalText
-	needsText bool // names use it too
+	nameParts []keyPart
+	textParts []keyPart // of the readable text; nil unless a part of K has MarshalText
+	isScalar  bool      // K is no struct and no array
+	needsText bool      // names use MarshalText too
 }
 
 func newKeyTexts[K comparable]() (t keyTexts[K], err error) {
-	zero := reflect.ValueOf(new(K)).Elem()
-	t.isScalar = zero.Kind() != reflect.Struct && zero.Kind() != reflect.Array
-	err = eachPart(zero, "", isOpaque, func(_ string, v reflect.Value) error {
-		t.needsText = t.needsText || isOpaque(v.Type())
-		return nil
-	})
+	key := reflect.TypeFor[K]()
+	t.isScalar = key.Kind() != reflect.Struct && key.Kind() != reflect.Array
+	t.nameParts, err = keyPart{}.split(key, isOpaque)
 	if err != nil {
 		return t, fmt.Errorf("unsupported key type: %w", err)
 	}
-	return t, eachPart(zero, "", isMarshaler, func(_ string, v reflect.Value) error {
-		t.hasText = t.hasText || isMarshaler(v.Type())
-		return nil
-	})
+	isWhole := func(p keyPart) bool { return p.isWhole }
+	t.needsText = slices.ContainsFunc(t.nameParts, isWhole)
+	parts, err := keyPart{}.split(key, isMarshaler)
+	if slices.ContainsFunc(parts, isWhole) {
+		t.textParts = parts
+	}
+	return t, err
 }
 
 var (
@@ -90,54 +93,76 @@ func isOpaque(t reflect.Type) bool {
 	return introspect.HasUnexportedField(t)
 }
 
-// eachPart calls do with each string, number and bool in an addressable key, and with the path to
-// it. A part for whose type isWhole is true is not taken apart. eachPart fails for a type that
-// would not come back unchanged from its text.
-func eachPart(v reflect.Value, path string, isWhole func(reflect.Type) bool, do func(path string, v reflect.Value) error) (err error) {
-	within := func(name string) string { return strings.TrimPrefix(path+"."+name, ".") }
-	switch kind := v.Kind(); {
-	case kind == reflect.String || kind == reflect.Bool || v.CanInt() || v.CanUint() || v.CanFloat() || isWhole(v.Type()):
-		return do(path, v)
+// keyPart is a string, a number or a bool in a key, or a value that is encoded by MarshalText.
+type keyPart struct {
+	path    string // such as "Range.0"; empty for the key itself
+	escaped string // path, for a query
+	steps   []int  // the indices of the fields and elements in path
+	isWhole bool   // it is encoded by MarshalText
+}
+
+// split returns the parts of the type at p, sorted by path. A type for which isWhole is true is not
+// taken apart. It fails for a type that would not come back unchanged from its text.
+func (p keyPart) split(t reflect.Type, isWhole func(reflect.Type) bool) (parts []keyPart, err error) {
+	add := func(name string, step int, t reflect.Type) {
+		within := keyPart{path: strings.TrimPrefix(p.path+"."+name, "."), steps: append(slices.Clone(p.steps), step)}
+		more, failed := within.split(t, isWhole)
+		parts, err = append(parts, more...), errors.Join(err, failed)
+	}
+	switch kind, v := t.Kind(), reflect.Zero(t); {
+	case kind == reflect.String || kind == reflect.Bool || v.CanInt() || v.CanUint() || v.CanFloat() || isWhole(t):
+		p.escaped, p.isWhole = url.QueryEscape(p.path), isWhole(t)
+		return []keyPart{p}, nil
 	case kind == reflect.Array:
-		for i := 0; i < v.Len() && err == nil; i++ {
-			err = eachPart(v.Index(i), within(strconv.Itoa(i)), isWhole, do)
+		for i := 0; i < t.Len() && err == nil; i++ {
+			add(strconv.Itoa(i), i, t.Elem())
 		}
 	case kind == reflect.Struct:
-		for f, value := range v.Fields() {
+		for f := range t.Fields() {
 			if !f.IsExported() {
-				return fmt.Errorf("field %s of %v is unexported; export it, or implement MarshalText and UnmarshalText", f.Name, v.Type())
+				return nil, fmt.Errorf("field %s of %v is unexported; export it, or implement MarshalText and UnmarshalText", f.Name, t)
 			}
-			err = errors.Join(err, eachPart(value, within(f.Name), isWhole, do))
+			add(f.Name, f.Index[0], f.Type)
 		}
 	default:
-		return fmt.Errorf("%v is not a string, number or bool, or a struct or array of these", v.Type())
+		return nil, fmt.Errorf("%v is not a string, number or bool, or a struct or array of these", t)
 	}
-	return err
+	slices.SortFunc(parts, func(a, b keyPart) int { return strings.Compare(a.path, b.path) })
+	return parts, err
+}
+
+// in returns the part of a key.
+func (p *keyPart) in(v reflect.Value) reflect.Value {
+	for _, i := range p.steps {
+		if v.Kind() == reflect.Array {
+			v = v.Index(i)
+		} else {
+			v = v.Field(i)
+		}
+	}
+	return v
 }
 
 // name returns the name of a key.
 func (t keyTexts[K]) name(key K) (string, error) {
-	if t.isScalar {
-		return scalarName(key)
-	}
-	name, err := textOf(key, isOpaque, marshalOpaque)
-	if err != nil || !t.needsText {
-		return name, err
-	}
+	name, err := t.uncheckedName(key)
 	// Otherwise two keys could share a name, and so a value.
-	if len(introspect.Diff(key, parseName[K](name))) > 0 {
+	if err == nil && t.needsText && len(introspect.Diff(key, t.parseName(name))) > 0 {
 		return "", errKeyText
 	}
-	return name, nil
+	return name, err
 }
 
-// scalarName is textOf for a string, a number or a bool, which mostly needs no query.
-func scalarName[K comparable](key K) (string, error) {
-	v := reflect.ValueOf(key)
-	if text := scalarText(v); standsForItself(text) && v.Equal(v) {
-		return text, nil
+func (t keyTexts[K]) uncheckedName(key K) (string, error) {
+	if key != key { //nolint:gocritic,staticcheck // true if the key has a NaN
+		return "", errNaN
 	}
-	return textOf(key, isOpaque, marshalOpaque)
+	if t.isScalar { // saves the allocation of textOf
+		if text := scalarText(reflect.ValueOf(key)); standsForItself(text) {
+			return text, nil
+		}
+	}
+	return textOf(key, t.nameParts, marshalOpaque)
 }
 
 func standsForItself(text string) bool {
@@ -146,10 +171,10 @@ func standsForItself(text string) bool {
 
 // readable returns the readable text of a key, and false if the type has none besides its name.
 func (t keyTexts[K]) readable(key K) (string, bool) {
-	if !t.hasText {
+	if t.textParts == nil {
 		return "", false
 	}
-	text, err := textOf(key, isMarshaler, func(v reflect.Value) (string, error) {
+	text, err := textOf(key, t.textParts, func(v reflect.Value) (string, error) {
 		if instant, ok := v.Interface().(time.Time); ok {
 			v = reflect.ValueOf(new(instant.UTC())).Elem()
 		}
@@ -209,30 +234,27 @@ func locationNamed(name string) *time.Location {
 	return location
 }
 
-// textOf returns the text of a key. marshal encodes the parts for whose types isWhole is true.
-func textOf[K comparable](key K, isWhole func(reflect.Type) bool, marshal func(reflect.Value) (string, error)) (string, error) {
-	v, query := reflect.ValueOf(&key).Elem(), url.Values{}
-	err := eachPart(v, "", isWhole, func(path string, v reflect.Value) error {
-		switch {
-		case path != "" && v.IsZero():
-		case isWhole(v.Type()):
-			text, err := marshal(v)
-			query.Set(path, text)
-			return err
+// textOf returns the text of a key. marshal encodes the parts that are whole.
+func textOf[K comparable](key K, parts []keyPart, marshal func(reflect.Value) (string, error)) (text string, err error) {
+	whole := reflect.ValueOf(&key).Elem()
+	query := append(make([]byte, 0, maxTagBytes), queryMark...)
+	for i := range parts {
+		p := &parts[i]
+		switch v := p.in(whole); {
+		case p.path != "" && v.IsZero():
+			continue
+		case p.isWhole:
+			text, err = marshal(v)
 		default:
-			query.Set(path, scalarText(v))
+			text = scalarText(v)
 		}
-		return nil
-	})
-	switch text := query.Get(""); {
-	case err != nil:
-		return "", err
-	case !v.Equal(v):
-		return "", errNaN
-	case standsForItself(text):
-		return text, nil
+		if err != nil || (p.path == "" && standsForItself(text)) {
+			return text, err
+		}
+		query = append(append(query, p.escaped...), '=')
+		query = append(append(query, url.QueryEscape(text)...), '&')
 	}
-	return queryMark + query.Encode(), nil
+	return string(bytes.TrimSuffix(query, []byte("&"))), nil
 }
 
 // scalarText does not use package fmt, which would call the String method of a type.
@@ -255,35 +277,35 @@ func scalarText(v reflect.Value) string {
 // parse is the inverse of name. It refuses all other texts for a key, because no invalidation would
 // reach their values.
 func (t keyTexts[K]) parse(name string) (K, error) {
-	if t.isScalar && standsForItself(name) {
-		var key K
-		setScalar(reflect.ValueOf(&key).Elem(), name)
-		if again, err := scalarName(key); err != nil || again != name {
-			return key, errKey
-		}
-		return key, nil
-	}
-	key := parseName[K](name)
-	if again, err := textOf(key, isOpaque, marshalOpaque); err != nil || again != name {
+	key := t.parseName(name)
+	if again, err := t.uncheckedName(key); err != nil || again != name {
 		return key, errKey
 	}
 	return key, nil
 }
 
 // parseName ignores errors: its callers compare the result with what it came from.
-func parseName[K comparable](name string) (key K) {
-	query := url.Values{"": {name}}
-	if rest, ok := strings.CutPrefix(name, queryMark); ok {
-		query, _ = url.ParseQuery(rest)
-	}
-	_ = eachPart(reflect.ValueOf(&key).Elem(), "", isOpaque, func(path string, v reflect.Value) error {
-		if !isOpaque(v.Type()) {
-			setScalar(v, query.Get(path))
-		} else if query.Has(path) {
-			unmarshalOpaque(v, query.Get(path))
+func (t keyTexts[K]) parseName(name string) (key K) {
+	whole := reflect.ValueOf(&key).Elem()
+	set := func(path, text string) {
+		i, ok := slices.BinarySearchFunc(t.nameParts, path, func(p keyPart, path string) int { return strings.Compare(p.path, path) })
+		if ok && t.nameParts[i].isWhole {
+			unmarshalOpaque(t.nameParts[i].in(whole), text)
+		} else if ok {
+			setScalar(t.nameParts[i].in(whole), text)
 		}
-		return nil
-	})
+	}
+	query, isQuery := strings.CutPrefix(name, queryMark)
+	if !isQuery {
+		set("", name)
+		return key
+	}
+	for pair := range strings.SplitSeq(query, "&") { // url.ParseQuery takes twice as long
+		path, text, _ := strings.Cut(pair, "=")
+		path, _ = url.QueryUnescape(path)
+		text, _ = url.QueryUnescape(text)
+		set(path, text)
+	}
 	return key
 }
 
@@ -298,7 +320,7 @@ func (t keyTexts[K]) parseTyped(text string) (key K, ok bool) {
 		s.SetString(text)
 		return key, true
 	}
-	return parseName[K](text), strings.HasPrefix(text, queryMark)
+	return t.parseName(text), strings.HasPrefix(text, queryMark)
 }
 
 func setScalar(v reflect.Value, text string) {

@@ -23,7 +23,10 @@ func keyText[K comparable](key K) (string, error) {
 	return texts.name(key)
 }
 
-func parseKey[K comparable](name string) (K, error) { return keyTexts[K]{}.parse(name) }
+func parseKey[K comparable](name string) (K, error) {
+	texts, _ := newKeyTexts[K]()
+	return texts.parse(name)
+}
 
 func wantText[K comparable](t *testing.T, key K, want string) {
 	t.Helper()
