@@ -74,7 +74,7 @@ func (s *simulation) insides(group string) (all []inside) {
 		return nil
 	}
 	for _, m := range s.members {
-		if m.process.isDead() || m.observed.wasAlone(s.now()) || !m.authority.Serves() {
+		if m.hasStoppedServing() || m.observed.wasAlone(s.now()) {
 			continue
 		}
 		if g, ok := m.Group(group); ok {

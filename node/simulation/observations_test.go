@@ -140,6 +140,8 @@ func (s *simulation) observe() {
 	}
 }
 
+func (m *member) hasStoppedServing() bool { return m.process.isDead() || !m.authority.Serves() }
+
 // haveTwoClusters reports whether two members have last served in different clusters, and apart.
 func haveTwoClusters(members []*member) bool {
 	areApart := func(m, other *member) bool {
@@ -280,6 +282,9 @@ func (s *simulation) noteAgreement() {
 		s.noteBackLocked(healthy)
 	}
 	p := s.period()
+	if p.split != none && haveTwoClusters(slices.DeleteFunc(slices.Clone(s.members), (*member).hasStoppedServing)) {
+		return // the other cluster lasts until its members have finished leaving
+	}
 	if !isAgreed || p.tag == healthy[0].authority.View().Tag || (len(p.losses) > 0 && now < p.losses[len(p.losses)-1].at+inspectEvery) {
 		return
 	}
