@@ -4,12 +4,26 @@ import "github.com/cespare/xxhash/v2"
 
 // Namespace hashes the keys of one group. It stores the hash of the group's name, so each lookup
 // only has to hash the key. Create one with [NewNamespace]. It is safe for concurrent use.
-type Namespace struct{ seed uint64 }
+type Namespace struct {
+	seed   uint64
+	prefix *xxhash.Digest // nil unless it is from WithPrefix; never changed
+}
 
 // NewNamespace returns the namespace of the group called name.
 func NewNamespace(name string) Namespace {
 	// Without mix, swapping the names of group and key would give the same hash.
 	return Namespace{seed: mix(xxhash.Sum64String(name) + increment)}
+}
+
+// WithPrefix returns a namespace in which each key has the hash that prefix+key has in n. Related
+// keys of two groups thus get the same owner.
+func (n Namespace) WithPrefix(prefix string) Namespace {
+	digest := xxhash.New()
+	if n.prefix != nil {
+		*digest = *n.prefix
+	}
+	_, _ = digest.WriteString(prefix) // it never fails
+	return Namespace{seed: n.seed, prefix: digest}
 }
 
 // Hash returns the hash of key in the namespace. It does not allocate.
@@ -19,7 +33,12 @@ func NewNamespace(name string) Namespace {
 // ("a", "bc"), as do ("a", "b") and ("b", "a"). All 64 bits are uniformly distributed; a [Ring]
 // uses the upper 32.
 func (n Namespace) Hash(key string) uint64 {
-	return mix(xxhash.Sum64String(key) ^ n.seed)
+	if n.prefix == nil {
+		return mix(xxhash.Sum64String(key) ^ n.seed)
+	}
+	digest := *n.prefix
+	_, _ = digest.WriteString(key) // it never fails
+	return mix(digest.Sum64() ^ n.seed)
 }
 
 // Hash returns the hash of a group's key. It is the same as NewNamespace(group).Hash(key).

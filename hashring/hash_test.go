@@ -3,6 +3,7 @@ package hashring_test
 import (
 	"fmt"
 	"math"
+	"strings"
 	"testing"
 
 	"github.com/p2pcache/p2pcache/hashring"
@@ -25,6 +26,16 @@ func TestHashTellsGroupFromKey(t *testing.T) {
 func TestHashIsTheNamespacesHash(t *testing.T) {
 	if got, want := hashring.NewNamespace("scores").Hash("Tom"), hashring.Hash("scores", "Tom"); got != want {
 		t.Errorf("NewNamespace(group).Hash(key) = %#x, Hash(group, key) = %#x", got, want)
+	}
+}
+
+func TestAPrefixedNamespaceHashesTheWholeKey(t *testing.T) {
+	plain := hashring.NewNamespace("tags")
+	for _, length := range []int{0, 1, 31, 32, 100} { // around the block of the hash
+		text := strings.Repeat("x", length)
+		if plain.WithPrefix("a"+text).WithPrefix("b").Hash(text) != plain.Hash("a"+text+"b"+text) {
+			t.Errorf("the hashes differ for %d bytes", length)
+		}
 	}
 }
 

@@ -139,7 +139,7 @@ func (sh *shard) storeLocked(ch *chunk, hash uint64, d *draft, s slot, old *matc
 	d.appendTo(ch.data[:ch.fill])
 	ch.appendedLocked(size, d.expire)
 	sh.countAddedLocked(d, ch)
-	sh.cache.changes.Stored(size)
+	sh.cache.changes.Stored(hash, size)
 	if old.word == nil {
 		sh.cache.index.insert(hash, s)
 		return

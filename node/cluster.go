@@ -258,10 +258,14 @@ func (n nodeHooks) Position(group, key string) float64 {
 
 // hashOf returns the hash of a key as a client names it.
 func (n *Node) hashOf(group, key string) uint64 {
-	if g, ok := n.groups.find(group); ok && g.cfg.Gateway != nil {
+	g, ok := n.groups.find(group)
+	if !ok {
+		return hashring.Hash(group, key)
+	}
+	if g.cfg.Gateway != nil {
 		key = g.cfg.Gateway.HeldAs(key)
 	}
-	return hashring.Hash(group, key)
+	return g.space.Hash(key)
 }
 
 // LostMember is a member that failed or became unreachable without leaving gracefully.

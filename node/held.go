@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -33,9 +32,6 @@ func (g groupHooks) Held(key string) (hook.Held, bool) {
 	return hook.Held{From: string(sources[a.From]), Absent: a.Absent, Bytes: len(a.Data), TTL: a.TTL}, true
 }
 
-// lacksTimeout is how long Lacks waits for owners.
-const lacksTimeout = time.Second
-
 // Lacks returns the keys for which a Get would probably query the origin, because neither this node
 // nor the key's owner has a value to serve. It preserves their order.
 //
@@ -43,31 +39,71 @@ const lacksTimeout = time.Second
 // eviction. If an owner does not respond within a second or before ctx ends, its keys are reported
 // as lacking.
 func (g *Group) Lacks(ctx context.Context, keys []string) (lacking []string) {
-	v, held := g.members.View(), make([]bool, len(keys))
+	unheld := slices.DeleteFunc(slices.Clone(keys), g.holds)
+	g.describeAll(cmp.Or(ctx, context.Background()), g.members.View(), unheld, func(i int, d message.Description) {
+		if !d.IsHeld {
+			lacking = append(lacking, unheld[i])
+		}
+	})
+	return lacking
+}
+
+// describeTimeout is how long describeAll waits for owners.
+const describeTimeout = time.Second
+
+// describeAll asks the owners of keys in v about them, and then calls each for every key, in order.
+func (g *Group) describeAll(ctx context.Context, v *peers.View, keys []string, each func(int, message.Description)) {
+	all := make([]message.Description, len(keys))
+	var owners []*peers.Peer // in a fixed order, so that a simulation can be replayed
 	byOwner := make(map[*peers.Peer][]int)
 	for i, key := range keys {
-		held[i] = g.holds(key)
-		owner := v.Owner(g.space.Hash(key))
-		if !held[i] && !owner.IsSelf() && g.checkKey(key) == nil {
+		switch owner := v.Owner(g.space.Hash(key)); {
+		case owner.IsSelf():
+			all[i] = g.describe(key)
+		case g.checkKey(key) == nil:
+			if byOwner[owner] == nil {
+				owners = append(owners, owner)
+			}
 			byOwner[owner] = append(byOwner[owner], i)
 		}
 	}
-	ctx, cancel := context.WithTimeout(cmp.Or(ctx, context.Background()), lacksTimeout)
+	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
 	defer cancel()
-	owners := slices.Collect(maps.Keys(byOwner))
 	task.EachUpTo(len(owners), len(owners), func(o int) {
 		for some := range slices.Chunk(byOwner[owners[o]], transport.MaxKeys) {
-			for n, isHeld := range message.WhichHeld(ctx, owners[o], g.name, pick(keys, some)) {
-				held[some[n]] = isHeld
+			for n, d := range message.Describe(ctx, owners[o], g.name, pick(keys, some)) {
+				all[some[n]] = d
 			}
 		}
 	})
-	for i, key := range keys {
-		if !held[i] {
-			lacking = append(lacking, key)
-		}
+	for i, d := range all {
+		each(i, d)
 	}
-	return lacking
+}
+
+func (g *Group) describe(key string) message.Description {
+	d, hash := message.Description{IsHeld: g.holds(key)}, g.space.Hash(key)
+	if g.claim.Acts(hash) {
+		d.UnwrittenFor = g.keyState.UnwrittenFor(hash, key)
+	}
+	return d
+}
+
+// MayBeWritten implements inner.Backend. An owner knows all writes since the Moment only if no other
+// member can have ordered one.
+func (i backend) MayBeWritten(ctx context.Context, since visibility.Moment, keys []string) []bool {
+	g := i.group
+	written := slices.Repeat([]bool{true}, len(keys))
+	if since.View.HasUnclearedPlacements() || !g.node.authority.Serves() {
+		return written
+	}
+	ctx, cancel := g.loads.Patience(ctx, time.Now())
+	defer cancel()
+	g.describeAll(ctx, since.View, keys, func(n int, d message.Description) {
+		isKnown := g.members.View().HasSamePlacement(since.View)
+		written[n] = !isKnown || d.UnwrittenFor-d.UnwrittenFor/rateShare <= time.Since(since.At)+g.cfg.OriginLag
+	})
+	return written
 }
 
 // holds reports whether the store has a value to serve for a key. It does not count as an access

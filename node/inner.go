@@ -75,6 +75,34 @@ func (i backend) Read(ctx context.Context, since time.Time, key string, a *keyst
 	return err
 }
 
+func (i backend) Generate(key string) (keystate.Answer, bool) {
+	return i.group.generate(i.group.space.Hash(key), key)
+}
+
+// generator returns nil if values must expire when the origin's lag ends: only loaded values do.
+func (g *Group) generator() inner.Generator {
+	if g.cfg.OriginLag > 0 {
+		return nil
+	}
+	return g.options.Generator
+}
+
+// generate implements inner.Backend.Generate. It does not keep the key.
+func (g *Group) generate(hash uint64, key string) (keystate.Answer, bool) {
+	generator := g.generator()
+	if generator == nil || len(key) > g.cfg.MaxKeyBytes || !g.claim.Acts(hash) || g.near.IsLent(key) {
+		return keystate.Answer{}, false
+	}
+	data := generator.First(key)
+	if data == nil {
+		return keystate.Answer{}, false
+	}
+	ttl := g.expiry.Jittered(g.expiry.TTLOrDefault(0))
+	out := g.expiry.Outcome(keystate.Answer{Data: data, TTL: ttl, From: keystate.FromOrigin})
+	isStored := g.keyState.PutFirst(hash, key, &out, func() bool { return g.loads.IsNowhere(hash, key) })
+	return out.Answer, isStored
+}
+
 func (i backend) CountFailure(key string, err error) { i.group.countFailure(key, err) }
 
 func (i backend) ReadMany(ctx context.Context, since time.Time, keys []string, each func(int, *keystate.Outcome)) {
@@ -207,6 +235,9 @@ func (g *Group) evictUpTo(key string, version uint64) {
 // owner says when the load began, relative to the request's arrival. The request was sent before
 // that, and the two clocks need only run at about the same rate.
 
+// The clocks of members differ by less than 1/rateShare in their rates.
+const rateShare = 16
+
 // instant returns the present Instant, or 0 if the group's readers have no use for it.
 func (g *Group) instant() keystate.Instant {
 	if !g.options.SelfValidating {
@@ -217,7 +248,6 @@ func (g *Group) instant() keystate.Instant {
 
 // loadAge returns the message.GetReply.LoadAge for an answer.
 func (p *peerGet) loadAge(arrived keystate.Instant, a *keystate.Answer) time.Duration {
-	const rateShare = 16 // clocks differ by less than 1/rateShare in their rates
 	switch {
 	case arrived == 0 || a.Began <= 0:
 		return 0

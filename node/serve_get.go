@@ -40,7 +40,7 @@ func (p *peerGet) serveCached(key string, maxReply int, resp *transport.Response
 		served = !isTooLong(&v, maxReply) && p.answerEntry(g.space.Hash(key), key, &v, &reply)
 	} else {
 		hash := g.space.Hash(key)
-		served = p.answerWithLease(hash, key, &reply) || p.answerMissing(hash, key, &reply)
+		served = p.answerUnstored(hash, key, &reply) || p.answerMissing(hash, key, &reply)
 	}
 	if served {
 		reply.Encode(resp)
@@ -67,8 +67,8 @@ func (p *peerGet) lookUp(keys []string, items []transport.Response, missing []in
 		g.store.ReadManyChecked(some, &v, func(i int, _ bool) {
 			if v.Visible && p.answerEntry(hashes[i], some[i], &v, &reply) {
 				reply.Encode(&items[first+i])
-			} else if leased := (message.GetReply{}); !v.Visible && p.answerWithLease(hashes[i], some[i], &leased) {
-				leased.Encode(&items[first+i])
+			} else if other := (message.GetReply{}); !v.Visible && p.answerUnstored(hashes[i], some[i], &other) {
+				other.Encode(&items[first+i])
 			} else {
 				missing = append(missing, first+i)
 			}
@@ -124,6 +124,17 @@ func (p *peerGet) answerMissing(hash uint64, key string, reply *message.GetReply
 	reply.From = a.From
 	reply.Version = a.Version
 	return ok
+}
+
+// answerUnstored fills in reply if a key that the store lacks needs no load on this member, and
+// reports whether it did.
+func (p *peerGet) answerUnstored(hash uint64, key string, reply *message.GetReply) bool {
+	a, ok := p.group.generate(hash, key)
+	if !ok {
+		return p.answerWithLease(hash, key, reply)
+	}
+	*reply = p.replyWith(hash, key, &a, nil)
+	return true
 }
 
 // answerWithLease fills in reply if the sender may load a missing key itself, and reports whether

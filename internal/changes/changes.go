@@ -1,5 +1,5 @@
-// Package changes tells without a lookup whether some entries of an lru.Cache were replaced,
-// removed or evicted. That an entry expires, or that a missing key is stored, is no change.
+// Package changes tells without a lookup whether some entries of an lru.Cache were stored,
+// replaced, removed or evicted. That an entry expires is no change.
 //
 // A reader takes Count, then reads its entries, and then checks that Since is false for that count
 // and the place of each. From then on, the entries are in the cache for as long as Count stays the
@@ -71,11 +71,11 @@ func (t *Table) Since(count uint64, p Place) bool {
 // BytesPerCount is for how many stored bytes Stored raises the count by one.
 const BytesPerCount = 64
 
-// Stored must be called for each record that is stored. That is no change by itself, but it tells
-// readers that their entries come closer to eviction. It does nothing if t is nil.
-func (t *Table) Stored(bytes int) {
+// Stored must be called before the record of the key with hash can be read. Its bytes tell readers
+// that their entries come closer to eviction. It does nothing if t is nil.
+func (t *Table) Stored(hash uint64, bytes int) {
 	if t != nil {
-		t.count.Add(1 + uint64(bytes)/BytesPerCount)
+		t.mark(hash, t.count.Add(1+uint64(bytes)/BytesPerCount))
 	}
 }
 

@@ -86,7 +86,7 @@ func (a *aside) check(ctx context.Context, key string, e *entry[string]) error {
 func (a *aside) Load(ctx context.Context, key string, load func(context.Context) (string, error)) (value string, err error) {
 	c, parent := a.own, dependenciesOf(ctx)
 	began := c.store.KeyState.Now()
-	d := &dependencies{tags: c.tags}
+	d := c.tags.newDependencies()
 	own, err := a.readOwnTag(ctx)
 	if err == nil {
 		value, err = load(context.WithValue(ctx, dependenciesKey{}, d))

@@ -36,7 +36,7 @@ func withAsides(t *testing.T, test func(t *testing.T, a asides)) {
 }
 
 func loaderOf(key, value string) func(context.Context) (string, error) {
-	return func(ctx context.Context) (string, error) { return value, memo.Depend(ctx, key) }
+	return func(ctx context.Context) (string, error) { return value, memo.Depend(memohook.BeforeRead(ctx), key) }
 }
 
 func (a asides) load(member int, key, value string) {

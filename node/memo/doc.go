@@ -123,14 +123,15 @@ package memo
 // Implementation notes
 //
 // Each tag is a key of the group memo-tags, whose value is a random stamp. Invalidating a tag
-// removes that key. Its owner stores a new stamp at once, or the next Get loads one. So an
-// invalidation, an eviction and a crash all look alike, and an old stamp never returns.
+// removes that key. Its owner stores a new stamp at once, or else for the next Get. So an
+// invalidation, an eviction and a crash all look alike, and an old stamp never returns. A value has
+// the same owner as the tag of its key, so a cold load reads that tag without a request.
 //
 // A load reads the stamps of its tags before it reads any data, and stores them with the value. The
-// first Get on a node compares them with the current stamps, and begins to watch these. Later Gets
-// only ask the watch. A Get that finds a value outdated has the owner load a newer one, which all
-// callers share. A Get may always return the result of a load that began after it, so it terminates
-// even if its tags change all the time.
+// first Get that finds it on a node compares them with the current stamps, and begins to watch
+// these. Later Gets only ask the watch. A Get that finds a value outdated has the owner load a
+// newer one, which all callers share. A Get may always return the result of a load that began after
+// it, so it terminates even if its tags change all the time.
 //
 // After a row has changed, the reload of its page and its list must do this at the least:
 //

@@ -15,8 +15,8 @@ import (
 // tags. The tags of an index that is no key of the batch apply to all values. In [Config.Load], all
 // tags therefore apply to the one value.
 //
-// Call DependEach before the query. If it fails, no value of the batch is cached. Like Depend, it
-// returns [ErrNoLoad] outside of a loader, and does nothing in a Get that bypasses the cache.
+// If DependEach fails, no value of the batch is cached. Like Depend, it returns [ErrNoLoad] outside
+// of a loader, and does nothing in a Get that bypasses the cache.
 func DependEach(ctx context.Context, tagsByKey map[string][]string) error {
 	d, ok := ctx.Value(dependenciesKey{}).(*dependencies)
 	if !ok {
@@ -33,7 +33,7 @@ func DependEach(ctx context.Context, tagsByKey map[string][]string) error {
 			stamps = append(stamps, stamp{Key: userTag(tag)})
 		}
 	}
-	err := d.tags.stampAll(ctx, stamps)
+	err := d.stampAll(ctx, stamps)
 
 	shared := head{stamps: d.addByKey(indexes, stamps)}
 	if err != nil {

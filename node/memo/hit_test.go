@@ -94,17 +94,19 @@ func TestFrequentHitsKeepTheirLeases(t *testing.T) {
 
 func TestAHitEndsWithTheLeaseOfATag(t *testing.T) {
 	inCluster(t, defaults, func(t *testing.T, c *cluster) {
-		const reader = 2
-		s, id := c.shop(defaults, defaults), 0
-		for !c.owns(reader, "rows", fmt.Sprint(id)) || !c.owns(0, memo.TagsGroup, fmt.Sprint("key rows@", id)) {
-			id++ // the reader owns the value, so only the tag's lease can end
+		s, reader, id := c.shop(defaults, defaults), 1, 0
+		if c.owns(reader, memo.TagsGroup, "cache rows") {
+			reader++
+		}
+		for !c.owns(reader, "rows", fmt.Sprint(id)) {
+			id++ // the reader owns the value, so only the lease of the cache's tag can end
 		}
 		for range 3 {
 			must(s.rows[reader].Get(t.Context(), id))(t)
 		}
 		c.net.Cut(func(from, to netip.Addr) bool { return from == addressOf(reader) || to == addressOf(reader) })
 		c.db.rows.Store(id, 2)
-		c.check(s.rows[0].Remove(t.Context(), id))
+		c.check(s.rows[0].Purge(t.Context()))
 		if got, err := s.rows[reader].Get(t.Context(), id); err == nil && got != 2 {
 			t.Errorf("got %d after the lease", got)
 		}
@@ -140,6 +142,7 @@ func TestAnUpdateCostsFewRequests(t *testing.T) {
 			s.wantPage(pageOf(id), fmt.Sprint(perPage))
 		}
 		s.wantLoads(rows, rows/perPage, rows/perPage)
+		time.Sleep(time.Second) // until the new tags have their replicas
 		before := c.requests(groups...)
 		for id := range rows {
 			s.update(id, 2)
@@ -190,6 +193,21 @@ func TestColdKeysShareRequests(t *testing.T) {
 					t.Fatalf("%s is no replica of %q", holder.Name, tag)
 				}
 			}
+		}
+	})
+}
+
+func TestAColdGetCostsOneRequest(t *testing.T) {
+	inCluster(t, replicated, func(t *testing.T, c *cluster) {
+		const keys = 300
+		rows := caches(c, "rows", func(int) memo.Config[int, int] { return memo.Config[int, int]{Load: c.db.row, Version: "2"} })
+		before := c.requests(memo.TagsGroup, "rows@2")
+		for id := range keys {
+			must(rows[0].Get(t.Context(), id))(t)
+		}
+		time.Sleep(time.Second)
+		if sent := c.requests(memo.TagsGroup, "rows@2") - before; sent > keys {
+			t.Errorf("%d requests for %d keys, a third of which are local", sent, keys)
 		}
 	})
 }

@@ -334,9 +334,7 @@ func TestADeadLesseeDelaysAGetNoLongerThanADeadOwner(t *testing.T) {
 	// The keys of a silent owner wait for its exclusion.
 	for dead, limit := range []time.Duration{lessee: 3 * time.Second, owner: 5 * time.Second} {
 		withBook(t, defaults, func(t *testing.T, b *book) {
-			rows := b.rowsOf(owner, 100)
-			hasTagAtThird := func(id int) bool { return b.owns(third, memo.TagsGroup, "key rows@"+textOf(id)) }
-			row := rows[slices.IndexFunc(rows, hasTagAtThird)]
+			row := b.rowsOf(owner, 1)[0]
 			b.lease(row)
 			b.wantRow(third, 0, 1) // so that they have the tag of the cache
 			b.wantRow(owner, 0, 1)

@@ -120,6 +120,7 @@ func TestDependTagsAValueAndItsDependents(t *testing.T) {
 		for value, tag := range []string{"author/7", "all", "author/7"} {
 			c.db.rows.Store(7, value)
 			c.check(c.tags[value].Remove(t.Context(), tag))
+			time.Sleep(time.Millisecond) // within one latency, a new tag's owner cannot tell what came first
 			for _, cache := range pages {
 				if got := must(cache.Get(t.Context(), 7))(t); got != value {
 					t.Errorf("after the removal of %q: got %d, want %d", tag, got, value)

@@ -116,7 +116,7 @@ func (c *Cache[K, V]) readTogether(ctx context.Context, by *caller, reading []*l
 func (c *Cache[K, V]) check(ctx context.Context, by *caller, all []*lookup[K, V]) (open []*lookup[K, V]) {
 	var tags []string
 	for _, l := range all {
-		if l.err == nil && l.entry != nil {
+		if l.err == nil && l.entry != nil && !l.isFirstLoad(by) {
 			l.unconfirmed = c.confirm(l)
 		}
 		if l.err == nil && (l.source != fromHere || !l.isLoadedAfter(by)) {
@@ -132,17 +132,23 @@ func (c *Cache[K, V]) check(ctx context.Context, by *caller, all []*lookup[K, V]
 			return false
 		case l.isLoadedAfter(by):
 			l.isExempt = c.isBehindForQuorum(l.entry, by)
-			return !c.disagrees(by, l, &now) && c.accept(l)
+			return !c.disagrees(by, l, &now) && c.accept(by, l)
 		case c.isBehindForQuorum(l.entry, by): // the owner keeps its value for the other members
 			l.source = fromHere
 			l.discard()
 			return false
 		}
-		return c.compare(l, &now) && (l.err != nil || c.accept(l))
+		return c.compare(l, &now) && (l.err != nil || c.accept(by, l))
 	})
 }
 
 func (l *lookup[K, V]) isLoadedAfter(by *caller) bool { return l.loadBegan > by.instant }
+
+// isFirstLoad reports whether a lookup knows of no earlier value than its entry, all of whose data
+// were read during the Get. Many keys are read only once, so the next Get begins the watches.
+func (l *lookup[K, V]) isFirstLoad(by *caller) bool {
+	return l.isLoadedAfter(by) && l.outcome.last == nil && l.rejections == 0 && !l.entry.hasParts()
+}
 
 // confirm returns the stamps of a lookup's entry that this member cannot confirm by itself. If
 // there are none, it watches them for the next hit.
@@ -235,7 +241,7 @@ func (l *lookup[K, V]) discard() {
 
 // accept is called for an entry whose stamps allow the Get to return it. It reports whether the
 // lookup has ended.
-func (c *Cache[K, V]) accept(l *lookup[K, V]) bool {
+func (c *Cache[K, V]) accept(by *caller, l *lookup[K, V]) bool {
 	e := l.entry
 	switch {
 	case e.isUnsendable && !e.isOwn:
@@ -247,8 +253,9 @@ func (c *Cache[K, V]) accept(l *lookup[K, V]) bool {
 		return false
 	case e.isOwn && !l.isRead:
 		return c.serveOwn(l)
+	case !l.isFirstLoad(by):
+		c.watchValue(e)
 	}
-	c.watchValue(e)
 	return true
 }
 

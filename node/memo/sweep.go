@@ -47,16 +47,12 @@ type sweeps struct {
 	checked   task.Moment
 }
 
-// noteNewTags starts a sweep in the background if one may be needed.
-func (t *Tags) noteNewTags(tags []string) {
-	if !t.store.Authority.Serves() { // they are not stored, and most members could not be asked
+// noteNewTag starts a sweep in the background if one may be needed.
+func (t *Tags) noteNewTag(tag string) {
+	if !t.store.Authority.Serves() { // it is not stored, and most members could not be asked
 		return
 	}
-	size := 0
-	for _, tag := range tags {
-		size += len(tag) + tagOverhead
-	}
-	s := &t.sweeps
+	s, size := &t.sweeps, len(tag)+tagOverhead
 	made := s.madeBytes.Add(int64(size * t.store.Members.View().Replicas)) // it gets as many from other owners
 	if made < t.store.Raw.MaxBytes()/checksPerBudget || !s.isRunning.CompareAndSwap(false, true) {
 		return

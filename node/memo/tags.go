@@ -72,7 +72,7 @@ func NewTags(n *node.Node, cfg node.GroupConfig) (*Tags, error) {
 	cfg.RefreshAhead = -1    // a refresh would be an invalidation
 	cfg.HandOverFirst = true // a lost tag invalidates each value that depends on it
 	cfg.MaxKeyBytes = max(cfg.MaxKeyBytes, maxClientTagBytes)
-	options := inner.Options{Made: t.attach, Watched: true, Generator: stampGenerator{}, BeforeRemoval: t.removeShortened}
+	options := inner.Options{Made: t.attach, Watched: true, Generator: stampGenerator{t}, BeforeRemoval: t.removeShortened}
 	options.LoadsHere = true // the Loader has no origin, and answers questions about this member
 	options.SharesLoads = true
 	options.Hidden = inner.Hidden{Gets: true, Keys: true}
@@ -101,7 +101,14 @@ func newStamp(bit uint64) []byte {
 }
 
 // stampGenerator implements inner.Generator.
-type stampGenerator struct{}
+type stampGenerator struct{ *Tags }
+
+func (t stampGenerator) First(tag string) []byte {
+	if strings.HasPrefix(tag, usesPrefix) {
+		return nil
+	}
+	return t.firstStamp(tag)
+}
 
 func (stampGenerator) Next() []byte { return newStamp(afterInvalidation) }
 
@@ -109,17 +116,22 @@ func (stampGenerator) Next() []byte { return newStamp(afterInvalidation) }
 func (t *Tags) loadStamps(_ context.Context, tags []string) (map[string]node.Value, error) {
 	stamps := make(map[string]node.Value, len(tags))
 	for _, tag := range tags {
-		switch member, isQuestion := cutUsesKey(tag); {
-		case isQuestion:
+		if member, isQuestion := cutUsesKey(tag); isQuestion {
 			stamps[tag] = node.Value{Data: t.users.answer(t.store, member), TTL: -1}
-		case t.lag > 0 || t.store.KeyState.Prefixes.HasInvalidated(tag, 0): // these removals leave no stamp
-			stamps[tag] = node.Value{Data: newStamp(afterInvalidation)}
-		default:
-			stamps[tag] = node.Value{Data: newStamp(0)}
+		} else {
+			stamps[tag] = node.Value{Data: t.firstStamp(tag)}
 		}
 	}
-	t.noteNewTags(tags)
 	return stamps, nil
+}
+
+// firstStamp returns a stamp for a tag that has none.
+func (t *Tags) firstStamp(tag string) []byte {
+	t.noteNewTag(tag)
+	if t.lag > 0 || t.store.KeyState.Prefixes.HasInvalidated(tag, 0) { // these removals leave no stamp
+		return newStamp(afterInvalidation)
+	}
+	return newStamp(0)
 }
 
 // Remove invalidates, in all caches and on all members, the values that got any of the tags from
@@ -184,13 +196,15 @@ func (t *Tags) removeShortened(ctx context.Context, tags []string, isPrefix bool
 
 // These return the keys of tags in their group. Members of all versions must agree on them.
 
-func userTag(tag string) string       { return shortened("tag " + tag) }
+func userTag(tag string) string       { return shortened(userTagPrefix + tag) }
 func cacheTag(cache string) string    { return shortened("cache " + cache) }
 func keyTag(cache, key string) string { return shortened(keyTagPrefix(cache) + key) }
 
 func keyTagPrefix(cache string) string { return "key " + cache + "@" }
 
 const (
+	userTagPrefix = "tag "
+
 	maxTagBytes  = 128
 	keptTagBytes = maxTagBytes - 2*sha256.Size // of a tag that is shortened
 
@@ -273,6 +287,8 @@ func (t *Tags) read(ctx context.Context, tags []string) (r readings) {
 		if t.store.ReadChecked(tag, &v) && v.IsPlainHit() {
 			t.store.Meter.CountHit(v.From, tag)
 			r.now[i] = reading{stamp: string(v.Entry.Value), version: v.Entry.Version, isKnown: true}
+		} else if a, ok := t.inner.Generate(tag); ok {
+			r.now[i] = reading{stamp: string(a.Data), version: a.Version, isKnown: true, isNew: true}
 		} else {
 			missing = append(missing, tag)
 		}
@@ -322,12 +338,6 @@ func (t *Tags) fillIn(stamps []stamp, now *readings) (err error) {
 		}
 	}
 	return err
-}
-
-// stampAll reads the tags of some stamps, and sets their values.
-func (t *Tags) stampAll(ctx context.Context, stamps []stamp) error {
-	now := t.read(ctx, appendTags(nil, stamps))
-	return t.fillIn(stamps, &now)
 }
 
 // hasHere reports whether this node's store has a stamp.

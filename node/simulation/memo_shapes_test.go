@@ -6,8 +6,6 @@ import (
 	"github.com/p2pcache/p2pcache/node/memo"
 )
 
-func depend(ctx context.Context, tags []string) error { return memo.Depend(ctx, tags...) }
-
 // wider is computed after a deploy that has added a field. JSON decodes each as the other.
 type wider struct {
 	computed

@@ -277,11 +277,16 @@ func (c *caches) valueOf(level int, name string, sources []source) computed {
 // loadRows reads rows from the origin, and fails like its LoadMany.
 func (c *caches) loadRows(ctx context.Context, names []string) (map[string]computed, error) {
 	if c.depends {
-		if err := depend(ctx, append([]string{"all"}, names...)); err != nil {
+		if err := memo.Depend(ctx, "all"); err != nil {
 			return nil, err
 		}
 	}
 	found, err := c.g.loadMany(ctx, c.at, names)
+	if c.depends { // it covers the query all the same
+		if err := memo.Depend(ctx, names...); err != nil {
+			return nil, err
+		}
+	}
 	values := make(map[string]computed)
 	for name, v := range found {
 		number, _ := c.g.key(name).numberOf(v) // the origin has just encoded it

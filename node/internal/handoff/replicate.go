@@ -11,11 +11,16 @@ import (
 
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
 const (
 	// replicateTimeout bounds the time to copy loaded entries to the other replicas.
 	replicateTimeout = 5 * time.Second
+
+	// replicatePause follows a request that has emptied its queue. Without it, a caller that loads
+	// one key after another would cause a request for each.
+	replicatePause = 2 * time.Millisecond
 
 	// waitingPerCopy is how many large entries may wait for each one that is being sent.
 	waitingPerCopy = 10
@@ -124,28 +129,31 @@ func (r *Replicator) enqueue(p *peers.Peer, e queued) {
 }
 
 // drain sends one request at a time to a replica, until nothing waits. So the entries that were
-// stored during one request share the next.
+// stored during one request, and the pause after it, share the next.
 func (r *Replicator) drain(p *peers.Peer) {
-	for batch := r.nextBatch(p); batch != nil; batch = r.nextBatch(p) {
+	for batch, more := r.nextBatch(p); batch != nil; batch, more = r.nextBatch(p) {
 		r.sendQueued(p, batch)
+		if !more {
+			task.Sleep(r.manager.cfg.Context, replicatePause)
+		}
 	}
 }
 
 // nextBatch returns nil if the queue of a peer is empty, and removes it then.
-func (r *Replicator) nextBatch(p *peers.Peer) (batch []queued) {
+func (r *Replicator) nextBatch(p *peers.Peer) (batch []queued, more bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	q := r.queues[p]
 	if len(q.entries) == 0 {
 		delete(r.queues, p)
-		return nil
+		return nil, false
 	}
 	count, bytes := 1, q.entries[0].bytes
 	for count < len(q.entries) && bytes+q.entries[count].bytes <= maxBatchBytes {
 		count, bytes = count+1, bytes+q.entries[count].bytes
 	}
 	batch, q.entries, q.bytes = q.entries[:count], q.entries[count:], q.bytes-bytes
-	return batch
+	return batch, len(q.entries) > 0
 }
 
 func (r *Replicator) sendQueued(p *peers.Peer, keys []queued) {

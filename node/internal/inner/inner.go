@@ -7,6 +7,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/p2pcache/p2pcache/hashring"
 	"github.com/p2pcache/p2pcache/node/internal/audit"
 	"github.com/p2pcache/p2pcache/node/internal/cause"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
@@ -36,6 +37,9 @@ func OptionsOf(c GroupConfig) Options { return *cmp.Or(c.innerSetting().options,
 type Options struct {
 	// Made gets the group before any Loader or other function of these Options is called.
 	Made func(Backend)
+
+	// Space places the group's keys on the ring. If nil, it follows from the group's name.
+	Space *hashring.Namespace
 
 	// Watched allows watches on the store.
 	Watched bool
@@ -102,8 +106,8 @@ type Options struct {
 	// then returns it.
 	BeforeRemoval func(ctx context.Context, keys []string, isPrefix bool) error
 
-	// Generator is for a group whose Loader makes up its values. If it is not nil, an owner that
-	// holds a key makes its removal by storing the next value. That saves its readers a load.
+	// Generator is for a group whose Loader makes up its values. If it is not nil, an owner stores
+	// the first value of a key without a load, and removes a key by storing the next value.
 	Generator Generator
 }
 
@@ -145,6 +149,10 @@ type OwnCall = load.OwnCall
 
 // Generator makes up values. It is called concurrently.
 type Generator interface {
+	// First returns what the Loader would for a key, or nil if that takes time. It must not keep
+	// the key.
+	First(key string) []byte
+
 	// Next returns a value that no key has had before.
 	Next() []byte
 }
@@ -173,6 +181,14 @@ type Backend interface {
 	// ReadMany is Read for many keys. It calls each with the result for each key, in order. The
 	// result is valid until each returns. If since is zero, the call begins now.
 	ReadMany(ctx context.Context, since time.Time, keys []string, each func(i int, r *keystate.Outcome))
+
+	// Generate is Read for a key that no member holds, if this one owns it: see Options.Generator.
+	// It does not block, and returns false if the caller must use Read.
+	Generate(key string) (keystate.Answer, bool)
+
+	// MayBeWritten asks the owners of keys, and returns false for each key that has certainly not
+	// been written since a Moment of the group's store, nor within the OriginLag before it.
+	MayBeWritten(ctx context.Context, since visibility.Moment, keys []string) []bool
 
 	// CountFailure counts a Get that has failed with an error other than node.ErrNotFound: see
 	// Options.CountsOwnGets. key is empty if it is invalid.

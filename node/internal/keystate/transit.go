@@ -84,6 +84,16 @@ func (t *Table) mayUndoWriteLocked(s *shard, hash uint64, key string, version ui
 	return isWritten
 }
 
+// UnwrittenFor returns for how long no write of a key has arrived, up to MaxTransit.
+func (t *Table) UnwrittenFor(hash uint64, key string) time.Duration {
+	s := t.lockShard(hash)
+	defer s.mu.Unlock()
+	m := &s.minVersions
+	unwritten := min(t.elapsed()-max(m.allArrived, m.lastForgotten(hash), m.find(hash).arrived), MaxTransit)
+	t.Prefixes.each(key, func(p prefixInvalidation) { unwritten = min(unwritten, time.Since(p.heard)) })
+	return unwritten
+}
+
 // arrivalOf returns the time of arrival for the tombstone of a received value that was Set. A bulk
 // entry is dated back to its write. Otherwise a large handoff would push recent writes out of the
 // tombstones, and then refuse its own entries because tombstones were forgotten.

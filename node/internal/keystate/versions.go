@@ -2,6 +2,7 @@ package keystate
 
 import (
 	"bytes"
+	"strings"
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
@@ -199,6 +200,23 @@ func (t *Table) PutFound(hash uint64, key string, minVersion uint64, e lru.Entry
 	if f := s.underway[load].find(hash, key); f != nil && t.minVersionLocked(s, hash, key) == minVersion {
 		t.storeOutcomeLocked(s, f, &Outcome{Answer: Answer{From: FromPeer}, Keep: &e})
 	}
+}
+
+// PutFirst stores an outcome like a load that takes no time, and reports whether it did. It does
+// not if the key is being loaded, or if isMissing returns false. That is called under the key's
+// lock, which a handoff takes after the view has changed, and before it reads the store.
+func (t *Table) PutFirst(hash uint64, key string, out *Outcome, isMissing func() bool) (stored bool) {
+	s := t.lockShard(hash)
+	if s.underway[load].find(hash, key) == nil && isMissing() {
+		out.Version = t.cfg.Clock.Now()
+		out.Keep.Version = out.Version
+		stored = t.storeLocked(s, hash, key, *out.Keep)
+	}
+	s.mu.Unlock()
+	if stored {
+		t.cfg.Stored(hash, strings.Clone(key))
+	}
+	return stored
 }
 
 // DropIf removes the store's entry of a key if shouldDrop returns true for it.

@@ -20,9 +20,9 @@ type Load interface {
 	IsBatch(keys any) bool
 }
 
-// Stamp is like memo.Depend for one tag, and also returns the tag's current stamp: a short, opaque
-// binary string that changes whenever the tag is invalidated. If two loads get the same stamp, the
-// later one may reuse data that the earlier one read after its call of Stamp.
+// Stamp is like memo.Depend for one tag with BeforeRead, and also returns the tag's current stamp: a
+// short, opaque binary string that changes whenever the tag is invalidated. If two loads get the
+// same stamp, the later one may reuse data that the earlier one read after its call of Stamp.
 //
 // Unlike Depend, Stamp returns ErrNoLoad in a Get that bypasses the cache.
 func Stamp(ctx context.Context, tag string) (string, error) {
@@ -32,6 +32,17 @@ func Stamp(ctx context.Context, tag string) (string, error) {
 	}
 	return l.Stamp(ctx, tag)
 }
+
+type beforeReadKey struct{}
+
+// BeforeRead returns a context with which memo.Depend and memo.DependEach cover only the data that
+// are read afterwards. That saves a request for each new tag.
+func BeforeRead(ctx context.Context) context.Context {
+	return context.WithValue(ctx, beforeReadKey{}, true)
+}
+
+// IsBeforeRead reports whether ctx is from BeforeRead.
+func IsBeforeRead(ctx context.Context) bool { return ctx.Value(beforeReadKey{}) != nil }
 
 // AllowOptionalTags is for a caller that can choose between many precise tags and a few broad ones.
 // It reports whether the value that is being loaded has room for the former, which it has until it

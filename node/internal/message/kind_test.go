@@ -116,10 +116,10 @@ func peekCases() []requestCase {
 		wire: transport.Request{Op: transport.Get, Group: "g", Key: "k", CachedOnly: true, Version: 7},
 		kind: message.KindHasValue,
 	}, {
-		name: "WhichHeld",
-		send: func(ctx context.Context, to *member) { message.WhichHeld(ctx, to.peer, "g", keys) },
+		name: "Describe",
+		send: func(ctx context.Context, to *member) { message.Describe(ctx, to.peer, "g", keys) },
 		wire: transport.Request{Op: transport.GetMany, Group: "g", Keys: keys, CachedOnly: true, Version: math.MaxUint64},
-		kind: message.KindWhichHeld,
+		kind: message.KindDescribe,
 	}}
 }
 
@@ -305,7 +305,7 @@ func TestObserveRefusesOnlyAVersionThatIsFarAhead(t *testing.T) {
 		"Sent":              {transport.Request{Op: transport.Get, Sent: soon}, true, true},
 		"Version far ahead": {transport.Request{Op: transport.GetMany, Version: math.MaxUint64, Sent: soon}, false, false},
 		"Sent far ahead":    {transport.Request{Op: transport.Get, Sent: math.MaxUint64}, true, false},
-		"WhichHeld":         {transport.Request{Op: transport.GetMany, CachedOnly: true, Version: math.MaxUint64}, true, false},
+		"Describe":          {transport.Request{Op: transport.GetMany, CachedOnly: true, Version: math.MaxUint64}, true, false},
 	} {
 		var clock hlc.Clock
 		wantEqual(t, name+" is accepted", message.Observe(&clock, &c.request), c.accepted)

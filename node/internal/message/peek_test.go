@@ -2,6 +2,7 @@ package message_test
 
 import (
 	"errors"
+	"slices"
 	"testing"
 	"time"
 
@@ -52,14 +53,15 @@ func TestHasValueFailsUnlessTheMemberKnows(t *testing.T) {
 	})
 }
 
-func TestWhichHeldHasAResultForEachKey(t *testing.T) {
-	wire := transport.Response{Items: []transport.Response{{Code: transport.NotCached}, {}}}
-	wantEqual(t, "encoded", message.WhichHeldReply(keys, func(key string) bool { return key == "l" }), wire)
+func TestDescribeHasAResultForEachKey(t *testing.T) {
+	want := []message.Description{{UnwrittenFor: time.Second}, {IsHeld: true, UnwrittenFor: time.Millisecond}}
+	wire := transport.Response{Items: []transport.Response{{Code: transport.NotCached, Waited: time.Second}, {Waited: time.Millisecond}}}
+	wantEqual(t, "encoded", message.DescribeReply(keys, func(key string) message.Description { return want[slices.Index(keys, key)] }), wire)
 	overBoth(t, func(t *testing.T, m *member) {
 		m.replyWith(wire)
-		wantEqual(t, "decoded", message.WhichHeld(t.Context(), m.peer, "g", keys), []bool{false, true})
-		wantEqual(t, "without a reply", message.WhichHeld(canceled(t), m.peer, "g", keys), []bool{false, false})
+		wantEqual(t, "decoded", message.Describe(t.Context(), m.peer, "g", keys), want)
+		wantEqual(t, "without a reply", message.Describe(canceled(t), m.peer, "g", keys), make([]message.Description, 2))
 		m.failWith(transport.UnknownGroup)
-		wantEqual(t, "without the group", message.WhichHeld(t.Context(), m.peer, "g", keys), []bool{false, false})
+		wantEqual(t, "without the group", message.Describe(t.Context(), m.peer, "g", keys), make([]message.Description, 2))
 	})
 }

@@ -8,7 +8,7 @@ import (
 // cluster. Raise it for any change that a member with the current number cannot safely ignore.
 //
 // Gossip and the handshake of a connection carry the number, so they must stay compatible.
-const WireVersion = 2
+const WireVersion = 3
 
 // Incompatible is a live member with another wire version. It is sent no request.
 type Incompatible struct {

@@ -13,6 +13,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
 )
 
 // A watch does no lookups, so the eviction policies would consider its entries unused. It therefore
@@ -54,6 +55,24 @@ func (s *Store) EnableWatches() { s.changes = changes.Track(s.Raw) }
 
 // Now returns the time since the node started, which is the clock of all its watches.
 func (s *Store) Now() time.Duration { return s.Authority.Since(s.Started) }
+
+// Moment is the state of a store at some time.
+type Moment struct {
+	At    time.Time
+	View  *peers.View
+	count uint64 // of the store's changes
+}
+
+// Moment returns the present Moment. It needs EnableWatches.
+func (s *Store) Moment() Moment {
+	return Moment{At: time.Now(), View: s.Members.View(), count: s.changes.Count()}
+}
+
+// HasHeldSince reports whether the store is known to have had a value ever since a Moment.
+func (s *Store) HasHeldSince(m Moment, want KeyValue) bool {
+	e, ok := s.Raw.Peek(want.Key)
+	return ok && string(e.Value) == want.Value && !s.changes.Since(m.count, s.changes.PlaceOf(want.Key))
+}
 
 // Watch returns a watch on the given values, which the caller must not modify afterwards. The
 // values that are not plain hits are returned in unconfirmed. The Watch is nil if there are any, or
