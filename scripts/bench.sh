@@ -2,7 +2,7 @@
 # Measures p2pcache beside what a user would pick instead. See usage below.
 set -euo pipefail
 
-readonly all=(shop getorload production blog handoff postgres remote local encryption memcached downloads snapshot costs deploys hitratio)
+readonly all=(shop getorload production blog handoff postgres remote local misses writes encryption memcached downloads snapshot costs deploys hitratio)
 
 usage() {
   cat <<'EOF'
@@ -16,6 +16,8 @@ usage: scripts/bench.sh [OPTION...] [BENCHMARK...] [FLAG...]
   postgres    node/pgmemo: the latency of invalidations, and the cost of triggers and polls
   remote      gets and sets of values that another process holds
   local       gets and sets within one process, and the memory of an entry
+  misses      the CPU time of cold gets, beside groupcache and Redis
+  writes      the CPU time of invalidations and replicated sets, beside Redis
   encryption  remote gets and the shop, with and without encryption
   memcached   a single member and pipelines by the memcached protocol, beside memcached
   downloads   a cached object of 1 GiB and cold ranges, beside nginx
@@ -33,8 +35,8 @@ Run nothing else on the machine.
   --runs N      rounds, each with new processes (default 3 or 1)
   --length T    how long each system is measured for a figure, in each round (default 300ms to 3s)
   --only NAMES  runs only these Go benchmarks, as in 'Shop|SharedRows'
-  --baseline B  adds other builds of p2pcache to shop, local, remote, handoff and the embedded mode of production.
-                B is a list of commits and of copies of bin/bench.test, as in e3c5c39d,old.test
+  --baseline B  adds other builds of p2pcache to shop, local, remote, misses, writes, servers, handoff and the
+                embedded mode of production. B is a list of commits and of copies of bin/bench.test, as in e3c5c39d,old.test
   --profile     leaves CPU profiles of the last round in bin/benchmarks. For one instance in shop, production and
                 blog, there is also NAME.allocs.pprof; subtract the set-up with "-base NAME.allocs-base.pprof"
   --docs        leaves the results in docs/benchmarks, and then does what --pages does. It ignores GOFLAGS
@@ -218,6 +220,14 @@ run() {
       measure Get 3 300ms -turns &&
         measure Store 1 500ms -turns &&
         measure Memory 1 1x -turns
+      ;;
+    misses)
+      measure LocalMiss 3 500ms -heap 16 &&
+        measure MemoMiss 3 400ms -heap 16 -callers 1,16
+      ;;
+    writes)
+      measure Remove 3 400ms -heap 16 -members 3 &&
+        measure ReplicatedSet 3 400ms -heap 16 -members 3
       ;;
     encryption)
       measure EncryptedGet 3 300ms -turns &&

@@ -30,7 +30,8 @@ const appProgram = "app"
 // App sends Traffic to a cache, as the benchmark in another process tells it.
 type App struct {
 	client    client
-	replica   *replica // nil unless the App is part of a shop
+	replica   *replica   // nil unless the App is part of a shop
+	rows      operations // nil unless the App does Jobs
 	generator atomic.Pointer[generator]
 	writes    atomic.Pointer[writeHistory] // nil in a shop, which has a ledger
 	profile   *os.File

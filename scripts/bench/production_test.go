@@ -375,7 +375,7 @@ func (m *measurement) run() {
 
 // sources adds up the Sources of all Apps.
 func (m *measurement) sources() (sum Sources) {
-	if m.name != p2pcache && m.baseline == "" {
+	if !m.isP2pcache() {
 		return Sources{}
 	}
 	for _, app := range m.apps {

@@ -1,0 +1,247 @@
+package bench
+
+import (
+	"cmp"
+	"fmt"
+	"net"
+	"net/rpc"
+	"os"
+	"testing"
+	"time"
+)
+
+// deployRows deploys p2pcache, its baselines, and those of some rivals that take part.
+func deployRows(b *testing.B, members int, common RowSetup, rivals ...string) []*deployment {
+	b.Cleanup(stopSystems)
+	all := withRivals(rivals)
+	for _, d := range all {
+		setup, apps := common, 1
+		setup.Client = d.name
+		switch {
+		case d.isP2pcache():
+			setup.Client, apps = p2pcache, members
+		case d.name == "rueidis" || d.name == rueidisAsync:
+			setup.Servers = []string{d.startRedisWithReplicas(b, max(1, setup.Replicas))}
+		}
+		d.startRowApps(b, setup, apps)
+	}
+	return all
+}
+
+// withRivals returns deployments without processes.
+func withRivals(rivals []string) []*deployment {
+	all := []*deployment{{name: p2pcache}}
+	for _, build := range baselines() {
+		all = append(all, &deployment{name: build.name, baseline: build.program})
+	}
+	for _, name := range rivals {
+		if takesPart(name) {
+			all = append(all, &deployment{name: name})
+		}
+	}
+	return all
+}
+
+func (d *deployment) isP2pcache() bool { return d.name == p2pcache || d.baseline != "" }
+
+// startRedisWithReplicas starts so many servers, and returns the address of the primary.
+func (d *deployment) startRedisWithReplicas(b *testing.B, servers int) (primary string) {
+	for range servers {
+		address, pid, err := startServer("redis-server", func(port string) []string {
+			args := append(redisArgs("127.0.0.1", port), "--dir", b.TempDir(), "--repl-diskless-sync-delay", "0")
+			if ip, port, err := net.SplitHostPort(primary); err == nil {
+				args = append(args, "--replicaof", ip, port)
+			}
+			return args
+		})
+		must(b, err)
+		d.serverPIDs = append(d.serverPIDs, pid)
+		primary = cmp.Or(primary, address)
+	}
+	return primary
+}
+
+func (d *deployment) startRowApps(b *testing.B, setup RowSetup, apps int) {
+	addresses := make([]string, apps)
+	for i := range apps {
+		c, err := startBuild(cmp.Or(d.baseline, os.Args[0]), appProgram, "")
+		must(b, err)
+		d.apps = append(d.apps, rpc.NewClient(c))
+		d.appPIDs = append(d.appPIDs, c.pid)
+		setup.Name, setup.IP = memberName(i), "127.0.0.1"
+		must(b, d.apps[i].Call("App.OpenRows", setup, &addresses[i]))
+	}
+	if apps > 1 {
+		d.each(b, func(_ int, app *rpc.Client) error { return app.Call("App.Join", addresses, nil) })
+	}
+}
+
+// do has the first App do a Job, and fails unless all together load each key so many times.
+func (d *deployment) do(b *testing.B, j Job, loads int) (c cost) {
+	before := d.work(b)
+	apps, servers := d.idleCPUTime(b)
+	if err := d.apps[0].Call("App.Do", j, nil); err != nil {
+		b.Fatalf("%s: %s: %v", d.name, j.Operation, err)
+	}
+	c.appCPU, c.serverCPU = d.idleCPUTime(b)
+	c.appCPU -= apps
+	c.serverCPU -= servers
+	c.keys, c.Work = j.Keys, d.work(b).minus(before)
+	if want := uint64(loads * j.Keys); c.Loads != want {
+		b.Fatalf("%s: %s of %d keys made %d loads, want %d", d.name, j.Operation, j.Keys, c.Loads, want)
+	}
+	return c
+}
+
+// idleCPUTime reads the CPU clocks once the processes are idle, or after a second. So a Job pays
+// for what it leaves to the background, such as a garbage collection.
+func (d *deployment) idleCPUTime(b *testing.B) (apps, servers time.Duration) {
+	const interval = 10 * time.Millisecond
+	for range time.Second / interval {
+		last := apps + servers
+		apps, servers = exactCPUTime(b, d.appPIDs), exactCPUTime(b, d.serverPIDs)
+		if apps+servers-last < interval/10 {
+			break
+		}
+		time.Sleep(interval)
+	}
+	return apps, servers
+}
+
+// cost is what Jobs have taken in all processes of a system.
+type cost struct {
+	keys              int
+	appCPU, serverCPU time.Duration
+	Work
+}
+
+func (c cost) plus(other cost) cost {
+	return cost{c.keys + other.keys, c.appCPU + other.appCPU, c.serverCPU + other.serverCPU, c.Work.plus(other.Work)}
+}
+
+func (c cost) figures(d *deployment) map[string]float64 {
+	keys := float64(c.keys)
+	figures := map[string]float64{"cpu-ns/key": float64(c.appCPU+c.serverCPU) / keys}
+	if c.Loads > 0 {
+		figures["loads/key"] = float64(c.Loads) / keys
+	}
+	if len(d.serverPIDs) == 0 { // the work of a server is not counted
+		figures["allocs/key"] = float64(c.Allocations) / keys
+		figures["goroutines/key"] = float64(c.Goroutines) / keys
+	}
+	if len(d.apps) > 1 {
+		figures["peer-requests/key"] = float64(c.PeerRequests) / keys
+	}
+	return figures
+}
+
+// usedIDs is the highest id of a row that this process has given to a Job.
+var usedIDs = 1_000_000 // so that all ids have about the same length
+
+// withNewRows returns the Job for rows that no system has seen.
+func (j Job) withNewRows() Job {
+	j.From = usedIDs + 1
+	usedIDs += j.Keys
+	return j
+}
+
+// inBatches returns a Job that reads the same rows quickly.
+func (j Job) inBatches(operation string) Job {
+	return Job{Operation: operation, From: j.From, Keys: j.Keys, Batch: manyKeys, Callers: 4}
+}
+
+// compareCosts gives each system turns with the same Job, for new rows in each turn, and reports
+// what turn returns. The first turn warms up.
+func compareCosts(b *testing.B, name string, all []*deployment, j Job, turn func(*testing.B, *deployment, Job) cost) {
+	b.Run(name, func(b *testing.B) {
+		first := j.withNewRows()
+		for _, d := range all {
+			turn(b, d, first)
+			defer d.profile(b)()
+		}
+		sums := make([]cost, len(all))
+		for range turns() {
+			next := j.withNewRows()
+			for i, d := range all {
+				sums[i] = sums[i].plus(turn(b, d, next))
+			}
+		}
+		for i, d := range all {
+			reportFor(b, d.name, sums[i].figures(d))
+		}
+	})
+}
+
+// missing is a turn in which each key is loaded once.
+func missing(b *testing.B, d *deployment, j Job) cost { return d.do(b, j, 1) }
+
+// BenchmarkLocalMiss gets new keys from a single member. The caches are so small that the first
+// turn fills them. While a heap grows, page faults would hide the difference between the systems.
+func BenchmarkLocalMiss(b *testing.B) {
+	all := deployRows(b, 1, RowSetup{Setup: Setup{MemberBytes: 4 << 20}}, "groupcache")
+	for _, operation := range []string{groupGet, dropInGet} {
+		for _, context := range []string{"background", "cancelable"} {
+			j := Job{Operation: operation, Keys: 40_000, Batch: 1, Callers: 1, CanEnd: context == "cancelable"}
+			compareCosts(b, "call="+operation+"/context="+context, all, j, missing)
+		}
+	}
+}
+
+// BenchmarkMemoMiss gets new keys through one member of a cluster.
+func BenchmarkMemoMiss(b *testing.B) {
+	for _, members := range countsOf(b, "members", *membersFlag, 1) {
+		all := deployRows(b, members, RowSetup{}, "rueidis")
+		for _, j := range []Job{
+			{Operation: memoGet, Keys: 1600, Batch: 1},
+			{Operation: memoGetMany, Keys: 4800, Batch: manyKeys},
+			{Operation: memoGetUUIDs, Keys: 4800, Batch: manyKeys},
+		} {
+			for _, j.Callers = range callerCounts(b) {
+				name := fmt.Sprintf("members=%d/call=%s/callers=%d", members, j.Operation, j.Callers)
+				compareCosts(b, name, all, j, missing)
+			}
+		}
+		stopSystems()
+	}
+}
+
+// BenchmarkRemove invalidates keys that the same member has read.
+func BenchmarkRemove(b *testing.B) {
+	for _, members := range countsOf(b, "members", *membersFlag, 1) {
+		all := deployRows(b, members, RowSetup{}, "rueidis")
+		for _, c := range []struct {
+			Job
+			read string
+		}{
+			{Job{Operation: groupRemove, Keys: 10_000, Batch: 10_000, Callers: 1}, groupGetMany},
+			{Job{Operation: memoRemove, Keys: 10_000, Batch: 10_000, Callers: 1}, memoGetMany},
+			{Job{Operation: memoRemove, Keys: 2000, Batch: 1, Callers: 1}, memoGetMany},
+		} {
+			name := fmt.Sprintf("members=%d/call=%s/keys=%d", members, c.Operation, c.Batch)
+			compareCosts(b, name, all, c.Job, func(b *testing.B, d *deployment, j Job) cost {
+				d.do(b, j.inBatches(c.read), 1)
+				removal := d.do(b, j, 0)
+				d.do(b, j.inBatches(c.read), 1)
+				return removal
+			})
+		}
+		stopSystems()
+	}
+}
+
+// BenchmarkReplicatedSet sets new keys that two servers store.
+func BenchmarkReplicatedSet(b *testing.B) {
+	for _, members := range countsOf(b, "members", *membersFlag, 2) {
+		all := deployRows(b, members, RowSetup{Replicas: 2}, "rueidis", rueidisAsync)
+		for _, callers := range callerCounts(b) {
+			j := Job{Operation: groupSet, Keys: min(1600*callers, 6400), Batch: 1, Callers: callers}
+			name := fmt.Sprintf("members=%d/callers=%d", members, callers)
+			compareCosts(b, name, all, j, func(b *testing.B, d *deployment, j Job) cost {
+				sets := d.do(b, j, 0)
+				d.do(b, j.inBatches(groupGetMany), 0)
+				return sets
+			})
+		}
+		stopSystems()
+	}
+}
