@@ -2,7 +2,7 @@
 # Measures p2pcache beside what a user would pick instead. See usage below.
 set -euo pipefail
 
-readonly all=(shop getorload production blog handoff postgres remote local misses writes encryption memcached downloads snapshot costs deploys hitratio)
+readonly all=(shop getorload production blog handoff postgres remote local misses writes servers encryption memcached downloads snapshot costs deploys hitratio)
 
 usage() {
   cat <<'EOF'
@@ -16,8 +16,9 @@ usage: scripts/bench.sh [OPTION...] [BENCHMARK...] [FLAG...]
   postgres    node/pgmemo: the latency of invalidations, and the cost of triggers and polls
   remote      gets and sets of values that another process holds
   local       gets and sets within one process, and the memory of an entry
-  misses      the CPU time of cold gets, beside groupcache and Redis
+  misses      the CPU time of cold gets and the memory of an entry, beside groupcache, Redis and otter
   writes      the CPU time of invalidations and replicated sets, beside Redis
+  servers     the CPU time of HTTP requests to the command, beside memcached and nginx
   encryption  remote gets and the shop, with and without encryption
   memcached   a single member and pipelines by the memcached protocol, beside memcached
   downloads   a cached object of 1 GiB and cold ranges, beside nginx
@@ -108,7 +109,7 @@ is_chosen() {
 install_servers() {
   need redis-server memcached
   if is_chosen shop production blog handoff; then need ip=iproute2; fi
-  if is_chosen downloads; then need nginx; fi
+  if is_chosen downloads servers; then need nginx; fi
   if is_chosen shop getorload blog postgres encryption && ! command -v initdb >/dev/null; then
     need '/usr/lib/postgresql/*/bin/initdb=postgresql' # Debian keeps it out of PATH
   fi
@@ -118,7 +119,7 @@ install_servers() {
 build() {
   go -C scripts build -o ../bin/ ./bench/table
   go -C scripts test -c -o ../bin/bench.test ./bench
-  if is_chosen production downloads snapshot memcached costs deploys; then
+  if is_chosen production servers downloads snapshot memcached costs deploys; then
     go build -o bin/ ./cmd/p2pcache
   fi
   if is_chosen postgres; then go -C scripts build -o ../bin/ ./bench/pgmembers; fi
@@ -127,13 +128,14 @@ build() {
 }
 
 # build_baseline COMMIT builds this tree's benchmarks against the library of that commit, as bin/COMMIT.test.
-# The commit's own benchmarks would do other work.
+# The commit's own benchmarks would do other work. Its command becomes bin/COMMIT.p2pcache.
 build_baseline() {
   local -r root=$PWD source=$PWD/bin/baseline/$1
   local tags=''
   rm -rf "$source"
   mkdir -p "$source"
   git archive "$1" | tar -x -f - -C "$source"
+  if is_chosen servers; then go -C "$source" build -o "$root/bin/$1.p2pcache" ./cmd/p2pcache; fi
   rm -f "$source"/{node/*,internal/pages}/go.mod # the benchmarks take these packages from the library
   cp scripts/go.work scripts/go.work.sum "$source"
   go work edit -dropuse . -use "$root/scripts" -replace "github.com/p2pcache/p2pcache=$source" "$source/go.work"
@@ -223,12 +225,15 @@ run() {
       ;;
     misses)
       measure LocalMiss 3 500ms -heap 16 &&
-        measure MemoMiss 3 400ms -heap 16 -callers 1,16
+        measure MemoMiss 3 400ms -heap 16 -callers 1,16 &&
+        measure MemoMemory 1 1x -heap 16 &&
+        measure ManyRows 1 400ms -heap 16
       ;;
     writes)
       measure Remove 3 400ms -heap 16 -members 3 &&
         measure ReplicatedSet 3 400ms -heap 16 -members 3
       ;;
+    servers) measure Server 3 400ms -heap 16 -callers 1,16 ;;
     encryption)
       measure EncryptedGet 3 300ms -turns &&
         measure EncryptedShop 3 1s -heap 16 -writes 1 -rate 0

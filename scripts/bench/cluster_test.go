@@ -10,7 +10,10 @@ import (
 )
 
 // cluster is processes of the command that have joined each other.
-type cluster struct{ members []member }
+type cluster struct {
+	members []member
+	token   string // of the clients; empty if they need none
+}
 
 // startMemcachedCluster returns the address at which one member of a new cluster serves the
 // memcached protocol.
@@ -48,7 +51,12 @@ func haveFullRing(pages []metrics.Page) bool {
 func (c *cluster) metrics(b testing.TB) (pages []metrics.Page) {
 	client := http.Client{Timeout: startTimeout}
 	for _, m := range c.members {
-		reply, err := client.Get("http://" + m.listen + "/metrics")
+		request, err := http.NewRequestWithContext(b.Context(), http.MethodGet, "http://"+m.listen+"/metrics", nil)
+		must(b, err)
+		if c.token != "" {
+			request.Header.Set("Authorization", "Bearer "+c.token)
+		}
+		reply, err := client.Do(request)
 		if err != nil {
 			b.Fatal(err)
 		}

@@ -37,10 +37,16 @@ func startMember(b *testing.B, args ...string) member {
 // startMemberWith is startMember for a group with another size and options.
 func startMemberWith(b testing.TB, options string, args ...string) member {
 	b.Helper()
+	return startMemberOf(b, filepath.Join(*binFlag, p2pcache), options, args...)
+}
+
+// startMemberOf is startMemberWith for any build of the command.
+func startMemberOf(b testing.TB, program, options string, args ...string) member {
+	b.Helper()
 	if *binFlag == "" {
 		b.Skip("-bin is not given")
 	}
-	cmd := exec.Command(filepath.Join(*binFlag, p2pcache), append([]string{
+	cmd := exec.Command(program, append([]string{
 		"serve", "--listen", "127.0.0.1:0", "--log-level", "error",
 		"--group", remoteGroup + "=" + options,
 	}, args...)...)

@@ -199,7 +199,7 @@ func (c *cluster) urls() (urls []string) {
 	return urls
 }
 
-// nginxConfig takes the port, the origin, and the length of a slice. Paths are below the prefix.
+// nginxConfig takes the port, the origin, and more directives. Paths are below the prefix.
 const nginxConfig = `daemon off; worker_processes auto; pid pid; error_log stderr error;
 events {}
 http {
@@ -210,16 +210,25 @@ http {
 	server {
 		listen 127.0.0.1:%[1]s;
 		location / {
-			slice %[3]d;
-			proxy_cache objects; proxy_cache_key $uri$slice_range; proxy_cache_valid 200 206 1h; proxy_cache_lock on;
-			proxy_http_version 1.1; proxy_set_header Connection ""; proxy_set_header Range $slice_range;
+			%[3]s
+			proxy_cache objects; proxy_cache_valid 200 206 1h; proxy_cache_lock on;
+			proxy_http_version 1.1; proxy_set_header Connection "";
 			proxy_pass http://origin;
 		}
 	}
 }`
 
-// startNginx starts nginx with a cache in memory, and returns what precedes a key.
+// sliceDirectives take the length of a slice.
+const sliceDirectives = "slice %d; proxy_cache_key $uri$slice_range; proxy_set_header Range $slice_range;"
+
+// startNginx starts nginx for large objects, and returns what precedes a key.
 func startNginx(b *testing.B, origin *objectOrigin) string {
+	address, _ := startNginxWith(b, origin.url[len("http://"):], fmt.Sprintf(sliceDirectives, chunkFor(origin.size)))
+	return "http://" + address + "/"
+}
+
+// startNginxWith starts nginx with a cache in memory. The pid is that of its master process.
+func startNginxWith(b *testing.B, origin, directives string) (address string, pid int) {
 	program := testenv.Program(b, nginx, nginx)
 	dir, err := os.MkdirTemp("/dev/shm", "p2pcache-bench-") //nolint:usetesting // it must be in memory
 	if err != nil {
@@ -229,8 +238,8 @@ func startNginx(b *testing.B, origin *objectOrigin) string {
 	if err := os.Chmod(dir, 0o755); err != nil { // the workers may run as another user
 		b.Fatal(err)
 	}
-	address, _, err := startServer(program, func(port string) []string {
-		config := fmt.Appendf(nil, nginxConfig, port, origin.url[len("http://"):], chunkFor(origin.size))
+	address, pid, err = startServer(program, func(port string) []string {
+		config := fmt.Appendf(nil, nginxConfig, port, origin, directives)
 		if err := os.WriteFile(filepath.Join(dir, "nginx.conf"), config, 0o600); err != nil {
 			b.Fatal(err)
 		}
@@ -244,7 +253,7 @@ func startNginx(b *testing.B, origin *objectOrigin) string {
 		_ = master.Process.Signal(syscall.SIGTERM)
 		_ = master.Wait()
 	})
-	return "http://" + address + "/"
+	return address, pid
 }
 
 // TestObjects downloads an object from three processes. With -object 2048, the groups have 1 GiB

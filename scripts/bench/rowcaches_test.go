@@ -7,6 +7,7 @@ import (
 	"strconv"
 
 	"github.com/golang/groupcache"
+	"github.com/maypok86/otter/v2"
 	"github.com/redis/rueidis"
 
 	"github.com/p2pcache/p2pcache/node"
@@ -137,6 +138,23 @@ func groupcacheOperations(maxBytes int64) operations {
 		return checkRow(ids[0], view.String(), err)
 	}
 	return operations{groupGet: get, dropInGet: get}
+}
+
+// otterOperations are those of a cache in one process, which has room for manyRows.
+func otterOperations() operations {
+	c := otter.Must(&otter.Options[int, string]{MaximumSize: 2 * manyRows})
+	get := func(_ context.Context, ids []int) (err error) {
+		for _, id := range ids {
+			value, ok := c.GetIfPresent(id)
+			if !ok {
+				value = loadRow(id)
+				c.Set(id, value)
+			}
+			err = checkRow(id, value, err)
+		}
+		return err
+	}
+	return operations{memoGet: get, memoGetMany: get}
 }
 
 // rueidisAsync is Redis with a replica that writes do not wait for.

@@ -3,9 +3,12 @@ package bench
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"net"
 	"net/rpc"
 	"os"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 )
@@ -20,10 +23,10 @@ func deployRows(b *testing.B, members int, common RowSetup, rivals ...string) []
 		switch {
 		case d.isP2pcache():
 			setup.Client, apps = p2pcache, members
-		case d.name == "rueidis" || d.name == rueidisAsync:
+		case d.isRueidis():
 			setup.Servers = []string{d.startRedisWithReplicas(b, max(1, setup.Replicas))}
 		}
-		d.startRowApps(b, setup, apps)
+		d.startRowApps(b, cmp.Or(d.baseline, os.Args[0]), setup, apps)
 	}
 	return all
 }
@@ -44,6 +47,8 @@ func withRivals(rivals []string) []*deployment {
 
 func (d *deployment) isP2pcache() bool { return d.name == p2pcache || d.baseline != "" }
 
+func (d *deployment) isRueidis() bool { return d.name == "rueidis" || d.name == rueidisAsync }
+
 // startRedisWithReplicas starts so many servers, and returns the address of the primary.
 func (d *deployment) startRedisWithReplicas(b *testing.B, servers int) (primary string) {
 	for range servers {
@@ -61,10 +66,10 @@ func (d *deployment) startRedisWithReplicas(b *testing.B, servers int) (primary 
 	return primary
 }
 
-func (d *deployment) startRowApps(b *testing.B, setup RowSetup, apps int) {
+func (d *deployment) startRowApps(b *testing.B, program string, setup RowSetup, apps int) {
 	addresses := make([]string, apps)
 	for i := range apps {
-		c, err := startBuild(cmp.Or(d.baseline, os.Args[0]), appProgram, "")
+		c, err := startBuild(program, appProgram, "")
 		must(b, err)
 		d.apps = append(d.apps, rpc.NewClient(c))
 		d.appPIDs = append(d.appPIDs, c.pid)
@@ -78,7 +83,7 @@ func (d *deployment) startRowApps(b *testing.B, setup RowSetup, apps int) {
 
 // do has the first App do a Job, and fails unless all together load each key so many times.
 func (d *deployment) do(b *testing.B, j Job, loads int) (c cost) {
-	before := d.work(b)
+	before, originLoads := d.work(b), rowLoads.Load() // an HTTP origin is in this process
 	apps, servers := d.idleCPUTime(b)
 	if err := d.apps[0].Call("App.Do", j, nil); err != nil {
 		b.Fatalf("%s: %s: %v", d.name, j.Operation, err)
@@ -87,6 +92,7 @@ func (d *deployment) do(b *testing.B, j Job, loads int) (c cost) {
 	c.appCPU -= apps
 	c.serverCPU -= servers
 	c.keys, c.Work = j.Keys, d.work(b).minus(before)
+	c.Loads += rowLoads.Load() - originLoads
 	if want := uint64(loads * j.Keys); c.Loads != want {
 		b.Fatalf("%s: %s of %d keys made %d loads, want %d", d.name, j.Operation, j.Keys, c.Loads, want)
 	}
@@ -125,9 +131,13 @@ func (c cost) figures(d *deployment) map[string]float64 {
 	if c.Loads > 0 {
 		figures["loads/key"] = float64(c.Loads) / keys
 	}
-	if len(d.serverPIDs) == 0 { // the work of a server is not counted
+	switch {
+	case d.isRueidis(): // it is compared with embedded members, which have no servers
+	case len(d.serverPIDs) > 0:
+		figures["server-cpu-ns/key"] = float64(c.serverCPU) / keys
+	default:
 		figures["allocs/key"] = float64(c.Allocations) / keys
-		figures["goroutines/key"] = float64(c.Goroutines) / keys
+		figures["goroutines/key"] = math.Round(100*float64(c.Goroutines)/keys) / 100 // hides the callers
 	}
 	if len(d.apps) > 1 {
 		figures["peer-requests/key"] = float64(c.PeerRequests) / keys
@@ -145,14 +155,21 @@ func (j Job) withNewRows() Job {
 	return j
 }
 
-// inBatches returns a Job that reads the same rows quickly.
-func (j Job) inBatches(operation string) Job {
-	return Job{Operation: operation, From: j.From, Keys: j.Keys, Batch: manyKeys, Callers: 4}
+// readBy returns a Job that reads each of the same rows once, as quickly as an operation can.
+func (j Job) readBy(operation string) Job {
+	read := Job{Operation: operation, From: j.From, Keys: j.Keys, Batch: 1, Callers: 16}
+	if strings.Contains(operation, "GetMany") {
+		read.Batch, read.Callers = manyKeys, 4
+	}
+	return read
 }
+
+// rowTurn does a Job, with what prepares and checks it, and returns the cost of the Job alone.
+type rowTurn func(b *testing.B, d *deployment, j Job) cost
 
 // compareCosts gives each system turns with the same Job, for new rows in each turn, and reports
 // what turn returns. The first turn warms up.
-func compareCosts(b *testing.B, name string, all []*deployment, j Job, turn func(*testing.B, *deployment, Job) cost) {
+func compareCosts(b *testing.B, name string, all []*deployment, j Job, turn rowTurn) {
 	b.Run(name, func(b *testing.B) {
 		first := j.withNewRows()
 		for _, d := range all {
@@ -174,6 +191,39 @@ func compareCosts(b *testing.B, name string, all []*deployment, j Job, turn func
 
 // missing is a turn in which each key is loaded once.
 func missing(b *testing.B, d *deployment, j Job) cost { return d.do(b, j, 1) }
+
+// removing returns a turn in which keys that were read must be loaded again after the Job.
+func removing(read string) rowTurn {
+	return func(b *testing.B, d *deployment, j Job) cost {
+		d.do(b, j.readBy(read), 1)
+		removals := d.do(b, j, 0)
+		d.do(b, j.readBy(read), 1)
+		return removals
+	}
+}
+
+// storing returns a turn after which each key must be read without a load.
+func storing(read string) rowTurn {
+	return func(b *testing.B, d *deployment, j Job) cost {
+		writes := d.do(b, j, 0)
+		d.do(b, j.readBy(read), 0)
+		return writes
+	}
+}
+
+// hitting returns a turn that draws its keys from the same rows each time, and loads none of them.
+func hitting(rows int, read string) rowTurn {
+	held := Job{Keys: rows}.withNewRows()
+	isFilled := make(map[*deployment]bool)
+	return func(b *testing.B, d *deployment, j Job) cost {
+		if !isFilled[d] {
+			d.do(b, held.readBy(read), 1)
+			isFilled[d] = true
+		}
+		j.From, j.Among = held.From, rows
+		return d.do(b, j, 0)
+	}
+}
 
 // BenchmarkLocalMiss gets new keys from a single member. The caches are so small that the first
 // turn fills them. While a heap grows, page faults would hide the difference between the systems.
@@ -205,6 +255,38 @@ func BenchmarkMemoMiss(b *testing.B) {
 	}
 }
 
+// BenchmarkMemoMemory reports how much the resident memory of all processes grows for each row that
+// one member reads. The rows are so few that a cache of the default size evicts none.
+func BenchmarkMemoMemory(b *testing.B) {
+	const rows = 50_000
+	for _, d := range deployRows(b, shopReplicas, RowSetup{}, "rueidis") {
+		d.do(b, Job{Keys: rows / 10}.withNewRows().readBy(memoGetMany), 1) // for connections and buffers
+		before, j := d.residentBytes(b), Job{Keys: rows}.withNewRows().readBy(memoGetMany)
+		d.do(b, j, 1)
+		grown := d.residentBytes(b) - before
+		d.do(b, j, 0)
+		reportAs(b, fmt.Sprintf("rows=%d/peer=%s", rows, d.name), map[string]float64{"B/entry": float64(grown) / rows})
+	}
+}
+
+func (d *deployment) residentBytes(b *testing.B) (sum int) {
+	d.each(b, func(_ int, app *rpc.Client) error { return app.Call("App.FreeMemory", struct{}{}, nil) })
+	for _, pid := range slices.Concat(d.appPIDs, d.serverPIDs) {
+		sum += usageOf(b, pid).bytes
+	}
+	return sum
+}
+
+// manyRows is the number of rows in BenchmarkManyRows.
+const manyRows = 200_000
+
+// BenchmarkManyRows has one member get random rows of many that the cluster holds.
+func BenchmarkManyRows(b *testing.B) {
+	all := deployRows(b, shopReplicas, RowSetup{}, "otter")
+	j := Job{Operation: memoGet, Keys: 50_000, Batch: 1, Callers: 1}
+	compareCosts(b, fmt.Sprint("rows=", manyRows), all, j, hitting(manyRows, memoGetMany))
+}
+
 // BenchmarkRemove invalidates keys that the same member has read.
 func BenchmarkRemove(b *testing.B) {
 	for _, members := range countsOf(b, "members", *membersFlag, 1) {
@@ -218,12 +300,7 @@ func BenchmarkRemove(b *testing.B) {
 			{Job{Operation: memoRemove, Keys: 2000, Batch: 1, Callers: 1}, memoGetMany},
 		} {
 			name := fmt.Sprintf("members=%d/call=%s/keys=%d", members, c.Operation, c.Batch)
-			compareCosts(b, name, all, c.Job, func(b *testing.B, d *deployment, j Job) cost {
-				d.do(b, j.inBatches(c.read), 1)
-				removal := d.do(b, j, 0)
-				d.do(b, j.inBatches(c.read), 1)
-				return removal
-			})
+			compareCosts(b, name, all, c.Job, removing(c.read))
 		}
 		stopSystems()
 	}
@@ -236,11 +313,7 @@ func BenchmarkReplicatedSet(b *testing.B) {
 		for _, callers := range callerCounts(b) {
 			j := Job{Operation: groupSet, Keys: min(1600*callers, 6400), Batch: 1, Callers: callers}
 			name := fmt.Sprintf("members=%d/callers=%d", members, callers)
-			compareCosts(b, name, all, j, func(b *testing.B, d *deployment, j Job) cost {
-				sets := d.do(b, j, 0)
-				d.do(b, j.inBatches(groupGetMany), 0)
-				return sets
-			})
+			compareCosts(b, name, all, j, storing(groupGetMany))
 		}
 		stopSystems()
 	}

@@ -5,6 +5,9 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"fmt"
+	"math/rand/v2"
+	"runtime"
+	"runtime/debug"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -114,6 +117,9 @@ type operations map[string]operation
 type RowSetup struct {
 	Setup
 	Replicas int // of each row of a Group or of Redis; if zero, 1
+
+	Token     string // of an HTTP client
+	PutsFirst bool   // an HTTP client begins each connection with a PUT
 }
 
 // OpenRows is Open for an App that does Jobs.
@@ -125,6 +131,12 @@ func (a *App) OpenRows(s RowSetup, address *string) (err error) {
 		}
 	case "groupcache":
 		a.rows = groupcacheOperations(s.MemberBytes)
+	case "otter":
+		a.rows = otterOperations()
+	case httpClient:
+		a.rows, err = httpOperations(s)
+	case "memcached":
+		a.rows = memcachedOperations(s)
 	default:
 		a.rows, err = redisOperations(s)
 	}
@@ -137,6 +149,7 @@ type Job struct {
 	From, Keys     int
 	Batch, Callers int  // keys in a call, and concurrent callers
 	CanEnd         bool // the context of the calls can be canceled
+	Among          int  // if not 0, each id is drawn uniformly from so many
 }
 
 // Do does a Job.
@@ -152,6 +165,13 @@ func (a *App) Do(j Job, _ *struct{}) error {
 	return callers.Wait()
 }
 
+// FreeMemory collects the garbage, and returns the free memory to the operating system.
+func (a *App) FreeMemory(struct{}, *struct{}) error {
+	runtime.GC() // a sync.Pool keeps its contents for one more cycle
+	debug.FreeOSMemory()
+	return nil
+}
+
 // doShare makes the calls of caller n.
 func (j Job) doShare(n int, call operation) error {
 	ctx, cancel := context.WithCancel(context.Background())
@@ -163,6 +183,9 @@ func (j Job) doShare(n int, call operation) error {
 	for first := n * j.Batch; first < j.Keys; first += j.Callers * j.Batch {
 		for i := range ids {
 			ids[i] = j.From + first + i
+			if j.Among > 0 {
+				ids[i] = j.From + rand.IntN(j.Among)
+			}
 		}
 		if err := call(ctx, ids); err != nil {
 			return err
