@@ -224,16 +224,16 @@ run() {
         measure Memory 1 1x -turns
       ;;
     misses)
-      measure LocalMiss 3 500ms -heap 16 &&
-        measure MemoMiss 3 400ms -heap 16 -callers 1,16 &&
+      measure LocalMiss 3 300ms -heap 16 &&
+        measure MemoMiss 3 300ms -heap 16 -callers 1,16 &&
         measure MemoMemory 1 1x -heap 16 &&
         measure ManyRows 1 400ms -heap 16
       ;;
     writes)
-      measure Remove 3 400ms -heap 16 -members 3 &&
-        measure ReplicatedSet 3 400ms -heap 16 -members 3
+      measure Remove 3 300ms -heap 16 -members 3 &&
+        measure ReplicatedSet 3 300ms -heap 16 -members 3
       ;;
-    servers) measure Server 3 400ms -heap 16 -callers 1,16 ;;
+    servers) measure Server 3 300ms -heap 16 -callers 1,16 ;;
     encryption)
       measure EncryptedGet 3 300ms -turns &&
         measure EncryptedShop 3 1s -heap 16 -writes 1 -rate 0

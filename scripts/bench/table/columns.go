@@ -25,14 +25,19 @@ func grid(title string, rows [][]string, label string, columns ...column) string
 // lines is grid without the header.
 func lines(rows [][]string, label string, columns []column) (text string) {
 	for _, row := range rows {
-		keys := make([]any, len(row))
-		for i, key := range row {
-			keys[i] = key
-		}
 		cells := each(columns, func(c column) string { return c.text(row) })
-		text += line([]string{fmt.Sprintf(label, keys...)}, cells)
+		text += line([]string{labelOf(label, row)}, cells)
 	}
 	return text
+}
+
+// labelOf fills the verbs of a label with the keys of a row.
+func labelOf(label string, row []string) string {
+	keys := make([]any, len(row))
+	for i, key := range row {
+		keys[i] = key
+	}
+	return fmt.Sprintf(label, keys...)
 }
 
 // medians is a column with the figures of a system.

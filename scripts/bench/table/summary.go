@@ -50,6 +50,7 @@ func (s *summary) sections() map[string]string {
 		"production costs": s.productionCosts(),
 		"remote":           s.remote(),
 		"local":            s.local(),
+		"misses":           s.misses(),
 		"encryption":       s.encryption(),
 		"encrypted shop":   s.encryptedShop(),
 	}
@@ -188,6 +189,31 @@ func (s *summary) local() string {
 		part{"Store", "store: %s, concurrency %s"})
 }
 
+// misses has a row for each case of misses, writes and servers, and each system beside it.
+func (s *summary) misses() string {
+	const cpu, serverCPU = "cpu-sec/key", "server-cpu-sec/key"
+	text := header([]string{"workload", "other system"}, []string{"ratio"})
+	for _, p := range []struct{ benchmark, unit, label string }{
+		{"LocalMiss", cpu, "1 member: cold `%s`, %s context"},
+		{"MemoMiss", cpu, "%s members: cold `%s`, concurrency %s"},
+		{"MemoMemory", "B/entry", "3 members: memory of %s `memo` entries"},
+		{"ManyRows", cpu, "3 members: `memo.Get` among %s cached rows"},
+		{"Remove", cpu, "%s members: `%s`, batch size %s"},
+		{"ReplicatedSet", cpu, "%s members: `Group.Set` with 2 replicas, concurrency %s"},
+		{"Server", serverCPU, "3 servers: HTTP %s, concurrency %s"},
+	} {
+		t := s.find(p.benchmark, p.unit)
+		for _, row := range t.rows {
+			for _, system := range t.systems {
+				if ratio, ok := t.ratio(row, p2pcache, system); ok && system != p2pcache {
+					text += line([]string{labelOf(p.label, row), system}, []string{times(ratio)})
+				}
+			}
+		}
+	}
+	return text
+}
+
 func (s *summary) encryption() string {
 	cpu := s.find("EncryptedGet", "cpu-sec/op")
 	return grid("workload", cpu.rows, "get %s, concurrency %s",
@@ -203,13 +229,14 @@ func (s *summary) encryptedShop() string {
 		columns[1].titled("rueidis with TLS"))
 }
 
-// readmeText takes the table of the shop, and the ratios to memcached and groupcache.
+// readmeText takes the table of the shop, and the ratios to memcached, groupcache and Redis.
 const readmeText = `Three instances of a shop cache pages from PostgreSQL, and 1 %% of the requests are updates. A stale read misses a finished update.
 
 %s
 From three members, a memcached client gets only %s or %s the throughput of memcached in two workloads that mostly read, and %s in one
 that mostly writes.
 Concurrent gets between members have %s the throughput of groupcache for values of 100 B, and %s for 1 MiB.
+A miss takes %s the CPU time of groupcache on one member. In a typed cache on three members, it takes %s that of a GET and a SET in Redis.
 `
 
 func (s *summary) readme() string {
@@ -220,7 +247,9 @@ func (s *summary) readme() string {
 		memcached.text([]string{"protocol", "3", "0ms", "29"}),
 		memcached.text([]string{"protocol", "3", "0ms", "12"}),
 		groupcache.text([]string{"100B", "64"}),
-		groupcache.text([]string{"1MiB", "64"}))
+		groupcache.text([]string{"1MiB", "64"}),
+		ratios(s.find("LocalMiss", "cpu-sec/key"), p2pcache, "groupcache").text([]string{"Group.Get", "background"}),
+		ratios(s.find("MemoMiss", "cpu-sec/key"), p2pcache, "rueidis").text([]string{"3", "memo.Get", "1"}))
 }
 
 func (s *summary) readmeShop() string {
