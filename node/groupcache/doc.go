@@ -20,7 +20,8 @@
 //   - A Get returns when its context is done. Because other callers may share the load, the
 //     Getter's context has the values of the caller's context, but not its concrete type, deadline
 //     or cancellation. It is never nil. It is canceled once the load has run for ten seconds and no
-//     caller is waiting.
+//     caller is waiting. The Getter runs on the caller's goroutine only if the caller's context can
+//     never be done, like [context.Background].
 //   - If a Getter panics, the Get returns an error.
 //   - The hot cache keeps frequently requested keys, instead of a random tenth of the fetched
 //     values. With plain HTTP (see below) or a custom [PeerPicker], it still keeps a random tenth.

@@ -140,6 +140,10 @@ func (g *Group) config(bytes int64, load node.Loader) node.GroupConfig {
 		LoadsHere:        true, // a caller asks its own Getter if the owner's fails
 		SeesCallerValues: true,
 		SharesLoads:      true, // a Sink has copied the bytes
+
+		// As in golang/groupcache, a Get has no timeout. A Getter that hangs would block its key
+		// unless it is cancelled.
+		Inline: true, DropAfter: node.DefaultLoadTimeout,
 	})
 	return cfg
 }

@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"math"
 	"runtime"
+	"runtime/debug"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -68,6 +70,15 @@ func TestAGetEndsWithItsContext(t *testing.T) {
 	}
 }
 
+func TestTheGetterRunsOnTheGoroutineOfACallerThatCannotGiveUp(t *testing.T) {
+	g := groupcache.NewGroup(newName(t), 1<<20, groupcache.GetterFunc(func(_ context.Context, _ string, dest groupcache.Sink) error {
+		return dest.SetBytes(debug.Stack())
+	}))
+	if stack, err := get(context.Background(), g, "k"); !strings.Contains(stack, "testing.tRunner") || err != nil {
+		t.Errorf("%v, with the stack %s", err, stack)
+	}
+}
+
 func TestGetterOutlivesCallersByTenSeconds(t *testing.T) {
 	t.Parallel()
 	ctx, leave := context.WithCancel(t.Context())
@@ -110,8 +121,10 @@ func TestAGetterThatPanicsFailsTheGet(t *testing.T) {
 	g := groupcache.NewGroup(newName(t), 1<<20, groupcache.GetterFunc(func(context.Context, string, groupcache.Sink) error {
 		panic("boom")
 	}))
-	if _, err := get(t.Context(), g, "k"); err == nil {
-		t.Error("there is no error")
+	for _, ctx := range []context.Context{t.Context(), context.Background()} {
+		if _, err := get(ctx, g, "k"); err == nil {
+			t.Errorf("there is no error with %v", ctx)
+		}
 	}
 }
 

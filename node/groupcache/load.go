@@ -5,11 +5,9 @@ import (
 	"errors"
 	"math/rand/v2"
 	"sync/atomic"
-	"time"
 
 	"github.com/p2pcache/p2pcache/node"
 	message "github.com/p2pcache/p2pcache/node/groupcache/groupcachepb"
-	"github.com/p2pcache/p2pcache/node/internal/keystate"
 )
 
 // call counts the loads on behalf of a Get. It is in their context.
@@ -38,7 +36,6 @@ func (g *Group) load(ctx context.Context, key string) (node.Value, error) {
 	}
 	c.loads.Add(1)
 	g.Stats.LoadsDeduped.Add(1)
-	defer dropWhenLate(ctx).Stop()
 	var v ByteView
 	if err := g.getter.Get(ctx, key, ByteViewSink(&v)); err != nil {
 		g.Stats.LocalLoadErrs.Add(1)
@@ -46,16 +43,6 @@ func (g *Group) load(ctx context.Context, key string) (node.Value, error) {
 	}
 	g.Stats.LocalLoads.Add(1)
 	return g.value(v.b, g.keeps), nil
-}
-
-// dropWhenLate cancels a load that takes long, once nobody waits for it. A group has no timeout, so
-// a Getter that hangs would block its key otherwise.
-func dropWhenLate(ctx context.Context) *time.Timer {
-	run := keystate.RunOf(ctx)
-	return time.AfterFunc(node.DefaultLoadTimeout, func() {
-		run.OnUnwanted(func() { run.Drop() })
-		run.Drop()
-	})
 }
 
 // loadAlone is load for a group without peers. While the pool's node caches, it keeps nothing.

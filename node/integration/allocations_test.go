@@ -3,6 +3,7 @@ package integration_test
 import (
 	"context"
 	"errors"
+	"runtime/metrics"
 	"testing"
 
 	"github.com/p2pcache/p2pcache/internal/testenv"
@@ -33,6 +34,42 @@ func TestGetManyCopiesSmallValuesTogether(t *testing.T) {
 	ctx, keys := t.Context(), testKeys(100)
 	if n := testing.AllocsPerRun(100, func() { _, _ = g.GetMany(ctx, keys) }); n > 10 {
 		t.Errorf("%v allocations for %d keys", n, len(keys))
+	}
+}
+
+// costOfMisses returns the allocations and the new goroutines of all members for each key that the
+// function get loads. It passes them in batches, and all belong to the last member.
+func costOfMisses(t *testing.T, members, batch int, cfg node.GroupConfig, get func(*node.Group, []string) error) (allocs, goroutines float64) {
+	t.Helper()
+	testenv.SkipUnderRace(t, "it counts allocations")
+	const count = 5000
+	nodes := nodetest.Start(t, members)
+	g := nodetest.Group(t, nodes, "scores", cfg)[0]
+	keys := ownedBy(nodes[members-1], "scores", count+batch) // AllocsPerRun makes one more call
+	created := []metrics.Sample{{Name: "/sched/goroutines-created:goroutines"}}
+	metrics.Read(created)
+	before := created[0].Value.Uint64()
+	allocs = testing.AllocsPerRun(count/batch, func() {
+		if err := get(g, keys[:batch]); err != nil {
+			t.Fatal(err)
+		}
+		keys = keys[batch:]
+	})
+	metrics.Read(created)
+	return allocs / float64(batch), float64(created[0].Value.Uint64()-before) / count
+}
+
+func loadNothing(context.Context, string) (node.Value, error) { return node.Value{}, nil }
+
+func TestAColdGetCostsLittle(t *testing.T) {
+	for members, most := range map[int]float64{1: 8, 2: 32} {
+		allocs, goroutines := costOfMisses(t, members, 1, node.GroupConfig{Load: loadNothing}, func(g *node.Group, keys []string) error {
+			_, err := g.GetString(t.Context(), keys[0])
+			return err
+		})
+		if allocs > most || goroutines > 1.5 {
+			t.Errorf("%d members: %v allocations and %v goroutines", members, allocs, goroutines)
+		}
 	}
 }
 

@@ -148,7 +148,7 @@ func TestLoaderPanicOrGoexitFailsOnlyThatLoad(t *testing.T) {
 			}
 			g := single(t, node.GroupConfig{Load: o.load})
 			var failed *node.OriginError
-			if _, err := g.Get(t.Context(), "Tom"); !errors.As(err, &failed) {
+			if _, err := g.Get(context.Background(), "Tom"); !errors.As(err, &failed) {
 				t.Errorf("got %v, want an OriginError", err)
 			}
 			mustGet(t, g, "Tom", "630")
@@ -171,7 +171,7 @@ func TestLoadTimeoutBoundsLoaderIgnoringContext(t *testing.T) {
 		}
 		g := single(t, node.GroupConfig{Load: o.load, LoadTimeout: time.Second})
 		started := time.Now()
-		_, err := g.Get(t.Context(), "Tom")
+		_, err := g.Get(context.Background(), "Tom") // even a caller that cannot give up returns
 		var failed *node.OriginError
 		if !errors.As(err, &failed) || !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("got %v, want an OriginError for the deadline", err)

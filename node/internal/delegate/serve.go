@@ -84,7 +84,7 @@ func (d *Dispatcher) runUnshared(ctx context.Context, key string, load func(cont
 	defer context.AfterFunc(d.Context, cancel)()
 	name := key + "\x00delegated " + strconv.FormatUint(d.flights.Add(1), 10)
 	a, err := d.KeyState.Loads.Do(ctx, d.Space.Hash(name), name, func(ctx context.Context) keystate.Outcome {
-		dropWhenUnwanted(keystate.RunOf(ctx))
+		keystate.RunOf(ctx).DropWhenUnwanted()
 		result := load(ctx)
 		if errors.Is(ctx.Err(), context.Canceled) {
 			return keystate.Outcome{Err: ctx.Err()}

@@ -106,8 +106,7 @@ func (fs *Fetches) begin(f *Flight, at Stamp) (joined *Flight) {
 func (fs *Fetches) joinOrBeginLocked(s *shard, f *Flight, at Stamp) (joined *Flight) {
 	if other := s.underway[fetch].find(f.hash, f.key); other != nil {
 		if other.shared == nil {
-			other.shared = newShared(fs.table.cfg.Context, noCancel)
-			other.joined = time.Now()
+			other.shared = &shared{ctx: fs.table.cfg.Context, cancel: noCancel, joined: time.Now()}
 		}
 		if other.ctx.Err() == nil && !other.isOutdated() && f.mode.mayJoin(other.mode) {
 			other.waiters++
@@ -165,12 +164,13 @@ func (fs *Fetches) restartForOthers(values context.Context, f *Flight) bool {
 	if f.mode&IsNested != 0 {
 		ctx = Nested(ctx) // the caller's load no longer waits for it
 	}
-	fetch := func(finish func(int, Outcome)) {
+	fetch := func() {
+		defer t.failUnfinished([]*Flight{f})
 		defer context.AfterFunc(t.cfg.Context, cancel)()
 		t.cfg.Fetch(ctx, &next)
-		finish(0, next.Outcome)
+		t.finish(f, &next.Outcome)
 	}
-	if t.cfg.Tasks.Go(func() { t.run([]*Flight{f}, fetch) }) {
+	if t.cfg.Tasks.Go(fetch) {
 		return true
 	}
 	cancel()
@@ -190,7 +190,7 @@ func (fs *Fetches) Wait(ctx context.Context, f *Flight, joined time.Time, mode M
 		impatient = time.After(fetchPatience - time.Since(joined))
 	}
 	select {
-	case <-f.done:
+	case <-f.done.Done():
 	case <-ctx.Done():
 	case <-impatient:
 		if f.mode&InBatch == 0 { // the caller's next attempt would join it again

@@ -142,28 +142,20 @@ type Flight struct {
 type shared struct {
 	ctx     context.Context
 	cancel  context.CancelFunc
-	run     *Run          // nil for a fetch
-	retries *Failure      // the recent failure of the key's last load, or nil
-	joined  time.Time     // when the first other caller joined a fetch
-	done    chan struct{} // closed when the flight has ended
-	outcome Outcome       // set before done is closed
-	unsafe  atomic.Bool   // see Run.MarkUnsafe
-	insists bool          // the load must not yield: see Run.MayYield; guarded by the shard's mu
+	run     *Run        // nil for a fetch
+	retries *Failure    // the recent failure of the key's last load, or nil
+	joined  time.Time   // when the first other caller joined a fetch
+	done    task.Event  // the flight has ended
+	outcome Outcome     // set before done
+	unsafe  atomic.Bool // see Run.MarkUnsafe
+	insists bool        // the load must not yield: see Run.MayYield; guarded by the shard's mu
 
-	// detached is closed if a load is detached before it ends. awaitDetached creates the channel on
-	// demand. The shard's mu guards the field.
-	detached chan struct{}
-
-	// superseded is closed if the load's inputs have changed: see Review. Use supersededLocked.
-	superseded chan struct{}
+	detached   task.Event // the load was detached before its end
+	superseded task.Event // the load's inputs have changed: see Review
 
 	// successor is the last load of the key that has ended since this one was superseded, or zero.
 	// The shard's mu guards the field.
 	successor successor
-}
-
-func newShared(ctx context.Context, cancel context.CancelFunc) *shared {
-	return &shared{ctx: ctx, cancel: cancel, done: make(chan struct{})}
 }
 
 // noCancel is the cancel function of a flight that uses the context of its group or its Run.
@@ -318,11 +310,11 @@ func (t *Table) endLocked(s *shard, f *Flight, out *Outcome) (stored bool) {
 // publish passes an outcome to the flight's waiters.
 func (f *Flight) publish(out *Outcome) {
 	f.outcome = *out
-	close(f.done)
+	f.done.Set()
 	f.cancel()
 }
 
-func (f *Flight) isDone() bool { return task.IsClosed(f.done) }
+func (f *Flight) isDone() bool { return f.done.IsSet() }
 
 // detach closes f to new callers, who begin another flight instead. The result of f is not stored.
 func (t *Table) detach(f *Flight) {
@@ -337,38 +329,33 @@ const (
 	panicsEvery = 10 * time.Second
 )
 
-// run calls the function load, which must pass the outcome of each flights[i] to its callback. If
-// load panics or calls runtime.Goexit, run fails the flights that have no outcome yet.
-func (t *Table) run(flights []*Flight, load func(finish func(i int, out Outcome))) {
-	ended := make([]bool, len(flights))
-	fail := func(err error) {
-		for i, f := range flights {
-			if !ended[i] {
-				t.finish(f, t.failed(f, err))
-			}
+// fail ends the flights that have no outcome yet with an error.
+func (t *Table) fail(flights []*Flight, err error) {
+	for _, f := range flights {
+		if !f.isDone() {
+			t.finish(f, t.failed(f, err))
 		}
 	}
-	defer func() {
-		cause := recover()
-		if cause == nil {
-			fail(ErrGoexit)
-			return
-		}
-		keys := make([]string, len(flights))
-		for i, f := range flights {
-			keys[i] = f.key
-		}
-		text := t.cfg.Keys.Filter(keys...).Text(fmt.Sprint(cause))
-		fail(fmt.Errorf("the loader panicked: %s", text))
-		if t.panicLines.Allow() {
-			t.cfg.Logger.Error().Str("group", t.cfg.Name).Str("key", t.cfg.Keys.ForLog(keys[0])).
-				Str("panic", text).Bytes("stack", debug.Stack()).Msg("loader panicked")
-		}
-	}()
-	load(func(i int, out Outcome) {
-		ended[i] = true
-		t.finish(flights[i], &out)
-	})
+}
+
+// failUnfinished must be deferred by the function that runs some shared flights. If that panics or
+// calls runtime.Goexit, it fails the flights that have no outcome yet.
+func (t *Table) failUnfinished(flights []*Flight) {
+	cause := recover()
+	if cause == nil {
+		t.fail(flights, ErrGoexit)
+		return
+	}
+	keys := make([]string, len(flights))
+	for i, f := range flights {
+		keys[i] = f.key
+	}
+	text := t.cfg.Keys.Filter(keys...).Text(fmt.Sprint(cause))
+	t.fail(flights, fmt.Errorf("the loader panicked: %s", text))
+	if t.panicLines.Allow() {
+		t.cfg.Logger.Error().Str("group", t.cfg.Name).Str("key", t.cfg.Keys.ForLog(keys[0])).
+			Str("panic", text).Bytes("stack", debug.Stack()).Msg("loader panicked")
+	}
 }
 
 // awaitGrace is called when the flight's context has ended. It waits up to abandonGrace for the
@@ -379,7 +366,7 @@ func (t *Table) awaitGrace(ctx context.Context, f *Flight) (Answer, error) {
 		patience = 0
 	}
 	select {
-	case <-f.done:
+	case <-f.done.Done():
 	case <-time.After(patience):
 	case <-ctx.Done():
 	}

@@ -13,8 +13,8 @@ import (
 
 // Loads runs the load flights of a Table. Its methods may be called concurrently.
 type Loads struct {
-	table  *Table
-	timers sync.Pool // of *time.Timer, all stopped
+	table    *Table
+	watchdog watchdog
 }
 
 // Load is the function that a load flight calls to produce the outcome for its key.
@@ -45,22 +45,21 @@ func (ls *Loads) Do(ctx context.Context, hash uint64, key string, load Load) (An
 
 // Do is Loads.Do, but may return a stale value if the load fails or is late.
 func (c Caller) Do(ctx context.Context, hash uint64, key string, load Load) (Answer, error) {
-	return c.do(ctx, hash, key, load, c.awaitLoad)
+	return c.do(ctx, Key{hash, key}, load, 0)
 }
 
-func (c *Caller) do(
-	ctx context.Context, hash uint64, key string, load Load, await func(context.Context, loadWait) (Answer, error),
-) (Answer, error) {
+// do implements Do. If the duration follow is not 0, it implements Follow: see awaitOrFollow.
+func (c *Caller) do(ctx context.Context, k Key, load Load, follow time.Duration) (Answer, error) {
 	mayMissWrites := c.Loads.mayMissWrites()
 	isFirst := true
-	starter := *c // Follow reads c concurrently
 	for ctx.Err() == nil {
-		w := starter.start(ctx, []Key{{hash, key}}, 1, true, load.ofMany)[0]
-		switch a, err := await(ctx, w); {
+		var one [1]loadWait
+		w := c.start(ctx, one[:0], []Key{k}, 1, true, work{one: load})[0]
+		switch a, err := c.awaitOrFollow(ctx, w, load, follow); {
 		case errors.Is(err, ErrYielded):
-			starter.insists = true
+			c.insists = true
 		case errors.Is(err, errPrivate) && ctx.Err() == nil:
-			a, err = c.loadUnshared(ctx, Key{hash, key}, load)
+			a, err = c.loadUnshared(ctx, k, load)
 			if !errors.Is(err, ErrRetryUnshared) { // retry on ErrRetryUnshared, as after Loads.Restart
 				return a, err
 			}
@@ -82,10 +81,6 @@ func (ls *Loads) mayMissWrites() bool {
 
 func (ls *Loads) isUnsafe(a *Answer) bool { return a.Unsafe && !ls.table.cfg.SelfValidating }
 
-func (load Load) ofMany(ctx context.Context, _ []Key, finish func(int, Outcome)) {
-	finish(0, load(ctx))
-}
-
 // loadWait is one caller's wait for a load. Flight is nil if the key must not be loaded in a batch.
 type loadWait struct {
 	*Flight
@@ -95,21 +90,23 @@ type loadWait struct {
 	// outdated is closed when the load is superseded, so that the caller should begin another. It
 	// is nil unless the caller has joined a load that can be superseded: see supersede.go.
 	outdated <-chan struct{}
-	since    time.Time // when the caller joined
+	since    time.Time // when the caller joined or began it
 }
 
-// start begins a load flight for each key that has none, and returns a loadWait for every key. The
-// parameter most limits the keys of one Run, and values supplies the Run's context values. If
-// wanted is true, the caller becomes a waiter of all flights, and must call awaitLoad for each.
-func (c *Caller) start(values context.Context, keys []Key, most int, wanted bool, run LoadMany) []loadWait {
+// start begins a load flight for each key that has none, and appends a loadWait for every key to
+// waits. The parameter most limits the keys of one Run, and values supplies the Run's context
+// values. If wanted is true, the caller becomes a waiter of all flights, and must call awaitLoad
+// for each.
+func (c *Caller) start(values context.Context, waits []loadWait, keys []Key, most int, wanted bool, w work) []loadWait {
 	t := c.Loads.table
-	waits := make([]loadWait, len(keys))
+	waits = slices.Grow(waits, len(keys))[:len(keys)]
 	now := time.Now()
 	var r *Run
 	caller := RunOf(values)
 	deadline := now.Add(t.Timeout())
-	isInline := c.MayRun && c.Loads.mayRunInline(values, caller, deadline)
-	if isInline {
+	isInline := t.cfg.Inline && wanted && values.Done() == nil
+	if c.MayRun && c.Loads.mayRunInline(values, caller, deadline) {
+		isInline = true
 		deadline, _ = caller.Deadline()
 	}
 	for i, k := range keys {
@@ -119,16 +116,13 @@ func (c *Caller) start(values context.Context, keys []Key, most int, wanted bool
 		s := t.lockShard(k.Hash)
 		f := c.Loads.findLocked(s, k)
 		if f != nil {
-			waits[i] = loadWait{joined: true, since: now, dropped: wanted && !f.run.join()}
+			waits[i] = loadWait{joined: true, dropped: wanted && !f.run.join()}
 		} else {
 			if r == nil {
-				r = c.Loads.newRun(values, now, deadline, min(most, len(keys)) > 1)
+				r = c.Loads.newRun(values, w, min(most, len(keys)-i), now, deadline)
 			}
-			f = &Flight{kind: load, hash: k.Hash, key: k.Name, shared: newShared(r, noCancel)}
+			f = r.addFlight(k)
 			f.retries = t.failureLocked(s, k)
-			f.run = r
-			r.keys = append(r.keys, k)
-			r.flights = append(r.flights, f)
 			t.beginLocked(s, f, t.StampAt(now))
 			if wanted {
 				r.join()
@@ -136,18 +130,14 @@ func (c *Caller) start(values context.Context, keys []Key, most int, wanted bool
 		}
 		f.insists = f.insists || c.insists
 		s.mu.Unlock()
-		waits[i].Flight = f
+		waits[i].Flight, waits[i].since = f, now
 		if r != nil && len(r.keys) == most && i < len(keys)-1 {
-			c.Loads.startRun(r, run)
+			r.begin(false)
 			r = nil
 		}
 	}
-	switch {
-	case r == nil:
-	case isInline:
-		c.Loads.runInline(r, run)
-	default:
-		c.Loads.startRun(r, run)
+	if r != nil {
+		r.begin(isInline)
 	}
 	return waits
 }
@@ -194,34 +184,48 @@ func (ls *Loads) all() (all []*Flight) {
 	return all
 }
 
-// startRun runs the flights of a Run on a goroutine of its own.
-func (ls *Loads) startRun(r *Run, run LoadMany) {
-	r.seal()
-	start := func() {
-		if ls.table.cfg.SelfValidating {
-			growStack(false)
-		}
-		ls.execute(r, run)
+// begin executes a Run that has all of its keys: on the caller's goroutine if isInline is true, and
+// otherwise on another one. If the group is closed, its flights fail.
+func (r *Run) begin(isInline bool) {
+	t := r.loads.table
+	if len(r.keys) > 1 {
+		r.names = sync.OnceValue(r.collectNames)
 	}
-	if !ls.table.cfg.Tasks.Go(start) {
-		ls.refuse(r)
+	r.loads.watchdog.add(r, r.began.Add(min(slowAfter, t.Timeout())))
+	if t.cfg.Context.Err() != nil { // the watchdog has checked only the earlier Runs
+		r.end(context.Canceled)
 	}
+	if isInline && r.parent != nil {
+		r.parent.waitForAll(r)
+		defer r.parent.stopWaiting(r.flights...)
+	}
+	if (isInline && t.cfg.Tasks.Do(r.execute)) || (!isInline && t.cfg.Tasks.Go(r.executeAlone)) {
+		return
+	}
+	t.fail(r.flights, ErrClosed)
+	r.end(context.Canceled)
 }
 
-func (ls *Loads) execute(r *Run, run LoadMany) {
-	defer r.cancel()
-	ls.table.run(r.flights, func(finish func(int, Outcome)) { run(r, r.keys, finish) })
+func (r *Run) executeAlone() {
+	if r.loads.table.cfg.SelfValidating {
+		growStack(false)
+	}
+	r.execute()
+}
+
+func (r *Run) execute() {
+	t := r.loads.table
+	defer r.end(context.Canceled)
+	defer t.failUnfinished(r.flights)
+	if r.work.one != nil {
+		out := r.work.one(r)
+		t.finish(r.flights[0], &out)
+	} else {
+		r.work.many(r, r.keys, func(i int, out Outcome) { t.finish(r.flights[i], &out) })
+	}
 	if timer := r.reviews.Load(); timer != nil {
 		timer.Stop()
 	}
-}
-
-// refuse ends a Run that cannot start because the group is closed.
-func (ls *Loads) refuse(r *Run) {
-	for _, f := range r.flights {
-		ls.table.finish(f, ls.table.failed(f, ErrClosed))
-	}
-	r.cancel()
 }
 
 // awaitLoad waits for the outcome of a load, for a stale value, or for the end of ctx. It returns
@@ -251,8 +255,8 @@ func (c *Caller) awaitJoined(ctx context.Context, w loadWait) (Answer, error) {
 	defer w.run.leave()
 	w.outdated = c.watchForOutdated(w)
 	if caller := RunOf(ctx); caller != nil {
-		if w.joined && w.run.nesting != nil {
-			if a, ok := c.await(ctx, w, w.ctx.Done(), w.run.nesting); ok {
+		if w.joined && w.run.isBatch {
+			if a, ok := c.await(ctx, w, w.ctx, w.run.mayNest.Done()); ok {
 				return a, nil
 			}
 			if w.isNesting() && ctx.Err() == nil {
@@ -265,7 +269,7 @@ func (c *Caller) awaitJoined(ctx context.Context, w loadWait) (Answer, error) {
 			return Answer{From: FromOrigin}, err
 		}
 	}
-	switch a, ok := c.await(ctx, w, w.ctx.Done(), nil); {
+	switch a, ok := c.await(ctx, w, w.ctx, nil); {
 	case ok:
 		return a, nil
 	case w.mustStartOver() && ctx.Err() == nil:
@@ -280,25 +284,40 @@ func (c *Caller) awaitJoined(ctx context.Context, w loadWait) (Answer, error) {
 	return c.Loads.table.awaitGrace(ctx, w.Flight)
 }
 
-// await blocks until the load or ctx ends, the load is superseded, or one of the two channel
-// arguments is closed. It returns true only with a stale value that has become due before that.
-func (c *Caller) await(ctx context.Context, w loadWait, either, or <-chan struct{}) (Answer, bool) {
+// awaitQuick lets the caller that has begun a load wait without a timer until the Run is slow,
+// unless a stale value is due before that. It reports whether the load is done.
+func (c *Caller) awaitQuick(ctx context.Context, w loadWait) bool {
+	if w.isDone() || w.joined {
+		return w.isDone()
+	}
+	if c.StaleValues == nil || c.dueFor(ctx, w.Flight).Sub(w.run.began) >= slowAfter {
+		select {
+		case <-w.run.slowOrEnded.Done():
+		case <-ctx.Done():
+		}
+	}
+	return w.isDone()
+}
+
+// await blocks until the load, ctx or limit ends, the load is superseded, or the channel stop is
+// closed. It returns true only with a stale value that has become due before that.
+func (c *Caller) await(ctx context.Context, w loadWait, limit context.Context, stop <-chan struct{}) (Answer, bool) {
+	if c.awaitQuick(ctx, w) {
+		return Answer{}, false
+	}
 	var due <-chan time.Time
-	var timer *time.Timer
 	if c.StaleValues != nil {
-		timer = c.Loads.takeTimer(time.Until(c.dueFor(ctx, w.Flight)))
-		defer c.Loads.keepTimer(timer)
-		due = timer.C
+		due = time.After(time.Until(c.dueFor(ctx, w.Flight)))
 	}
 	for {
 		select {
-		case <-w.done:
+		case <-w.done.Done():
 		case <-ctx.Done():
 			// staleValue keeps the load running if the key has a stale value. Otherwise callers
 			// with short deadlines would have each load dropped before a stale value became due.
 			c.staleValue(w)
-		case <-either:
-		case <-or:
+		case <-limit.Done():
+		case <-stop:
 		case <-w.outdated:
 			if !c.Loads.mayStartOver(ctx, w) {
 				w.outdated = nil
@@ -308,7 +327,7 @@ func (c *Caller) await(ctx context.Context, w loadWait, either, or <-chan struct
 			if a, ok := c.staleValue(w); ok {
 				return a, true
 			}
-			timer.Reset(stalePoll)
+			due = time.After(stalePoll)
 			continue
 		}
 		return Answer{}, false
@@ -320,7 +339,7 @@ func (c *Caller) await(ctx context.Context, w loadWait, either, or <-chan struct
 func (c *Caller) awaitDropped(ctx context.Context, w loadWait) (Answer, error) {
 	rest, cancel := context.WithTimeout(ctx, w.run.timeLeft())
 	defer cancel()
-	switch a, ok := c.await(ctx, w, rest.Done(), nil); {
+	switch a, ok := c.await(ctx, w, rest, nil); {
 	case ok:
 		return a, nil
 	case w.isDone() && w.outcome.Err == nil:
@@ -350,15 +369,12 @@ var errPrivate = fmt.Errorf("%w: the value is private to another caller", ErrRet
 // loadUnshared runs and awaits a load that nobody can join, and whose result is not stored.
 func (c *Caller) loadUnshared(ctx context.Context, k Key, run Load) (Answer, error) {
 	now := time.Now()
-	r := c.Loads.newRun(ctx, now, now.Add(c.Loads.table.Timeout()), false)
-	f := &Flight{kind: load, hash: k.Hash, key: k.Name, shared: newShared(r, noCancel)}
+	r := c.Loads.newRun(ctx, work{one: run}, 1, now, now.Add(c.Loads.table.Timeout()))
+	f := r.addFlight(k)
 	c.Loads.table.stampUnshared(f, now)
 	f.insists = true // it only seems detached
-	f.run = r
-	r.keys = []Key{k}
-	r.flights = []*Flight{f}
 	r.join()
-	c.Loads.startRun(r, run.ofMany)
+	r.begin(false)
 	return c.awaitLoad(ctx, loadWait{Flight: f})
 }
 
@@ -370,7 +386,7 @@ func (c *Caller) loadUnshared(ctx context.Context, k Key, run Load) (Answer, err
 const (
 	// Follow waits for a load for at least firstFollow before it begins the next load. The wait
 	// doubles up to longestFollow, so that frequent writes cause few loads.
-	firstFollow   = 25 * time.Millisecond
+	firstFollow   = slowAfter
 	longestFollow = 400 * time.Millisecond
 
 	// followDelay is the pause between a detach and the next load. An invalidation of many keys is
@@ -381,51 +397,39 @@ const (
 // Follow is like Do, but serves a peer's fetch. If a write detaches the load, Follow also joins or
 // starts the next load, because callers on the peer may have joined the fetch after the write.
 func (c Caller) Follow(ctx context.Context, hash uint64, key string, load Load) (Answer, error) {
-	return c.follow(ctx, hash, key, load, firstFollow)
+	return c.do(ctx, Key{hash, key}, load, firstFollow)
 }
 
-func (c Caller) follow(ctx context.Context, hash uint64, key string, load Load, patience time.Duration) (Answer, error) {
-	return c.do(ctx, hash, key, load, func(ctx context.Context, w loadWait) (Answer, error) {
-		ctx, cancel := context.WithCancel(ctx)
-		next := make(chan Answer, 1)
-		timer := time.AfterFunc(patience, func() {
-			defer close(next)
-			if !c.Loads.awaitDetached(ctx, w.Flight) || !task.Sleep(ctx, followDelay) {
-				return
-			}
-			if a, err := c.follow(ctx, hash, key, load, min(2*patience, longestFollow)); err == nil {
-				next <- a
-				cancel()
-			}
-		})
-		a, err := c.awaitLoad(ctx, w)
-		cancel()
-		if !timer.Stop() {
-			if newer, ok := <-next; ok {
-				return newer, nil
-			}
+// awaitOrFollow is awaitLoad. Once a load has been awaited for patience, unless that is 0, and is
+// detached, it also waits for the key's next load, and returns the first value of the two.
+func (c *Caller) awaitOrFollow(ctx context.Context, w loadWait, load Load, patience time.Duration) (Answer, error) {
+	if patience == 0 || c.awaitQuick(ctx, w) {
+		return c.awaitLoad(ctx, w)
+	}
+	both, cancel := context.WithCancel(ctx)
+	next := make(chan Answer, 1)
+	follower, f := *c, w.Flight
+	follower.insists = false
+	timer := time.AfterFunc(time.Until(w.since.Add(patience)), func() {
+		defer close(next)
+		select {
+		case <-f.detached.Done():
+		case <-both.Done():
 		}
-		return a, err
+		if !task.Sleep(both, followDelay) {
+			return
+		}
+		if a, err := follower.do(both, Key{f.hash, f.key}, load, min(2*patience, longestFollow)); err == nil {
+			next <- a
+			cancel()
+		}
 	})
-}
-
-// awaitDetached returns true once a load was detached before its end, and false if ctx ends first.
-func (ls *Loads) awaitDetached(ctx context.Context, f *Flight) bool {
-	s := ls.table.lockShard(f.hash)
-	ended := f.ended
-	attached := s.underway[load].find(f.hash, f.key) == f
-	if attached && f.detached == nil {
-		f.detached = make(chan struct{})
+	a, err := c.awaitLoad(both, w)
+	cancel()
+	if !timer.Stop() {
+		if newer, ok := <-next; ok {
+			return newer, nil
+		}
 	}
-	detached := f.detached
-	s.mu.Unlock()
-	if !attached {
-		return !ended
-	}
-	select {
-	case <-detached:
-		return true
-	case <-ctx.Done():
-		return false
-	}
+	return a, err
 }

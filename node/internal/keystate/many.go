@@ -30,7 +30,7 @@ func (c Caller) DoMany(ctx context.Context, keys []Key, most int, run LoadMany) 
 	results := make([]Result, len(keys))
 	var joined []int
 	var second []Key
-	for i, w := range c.start(ctx, keys, most, true, run) {
+	for i, w := range c.start(ctx, nil, keys, most, true, work{many: run}) {
 		r := &results[i]
 		r.Answer, r.Err = c.awaitLoad(ctx, w)
 		mayHaveMissedWrite := w.joined && r.Err == nil && (mayMissWrites || c.Loads.isUnsafe(&r.Answer))
@@ -41,7 +41,7 @@ func (c Caller) DoMany(ctx context.Context, keys []Key, most int, run LoadMany) 
 		}
 	}
 	c.insists = true
-	for n, w := range c.start(ctx, second, most, true, run) {
+	for n, w := range c.start(ctx, nil, second, most, true, work{many: run}) {
 		results[joined[n]].Answer, results[joined[n]].Err = c.awaitLoad(ctx, w)
 	}
 	return results
@@ -51,7 +51,7 @@ func (c Caller) DoMany(ctx context.Context, keys []Key, most int, run LoadMany) 
 // is that of their caller: see Run.
 func (ls *Loads) Start(values context.Context, keys []Key, most int, run LoadMany) {
 	c := Caller{Loads: ls}
-	c.start(values, keys, most, false, run)
+	c.start(values, nil, keys, most, false, work{many: run})
 }
 
 // A GetMany allocates many fetch flights itself, and begins and runs them together. It locks each

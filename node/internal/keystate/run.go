@@ -12,53 +12,74 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/cause"
-	"github.com/p2pcache/p2pcache/node/internal/redact"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
 // Run is one call of a Load or a LoadMany, and the context of that call. It has neither the
 // cancellation nor the values of the caller that began it, except as Config.Values and Inherited
-// say. It ends after Config.Timeout. For longer Runs, see idleTimeout.
+// say. It ends after Config.Timeout. For longer Runs, see deadline.go.
 //
 // IsWanted returns true for a nil *Run. The methods may be called concurrently.
 type Run struct {
-	context.Context
+	life   lifetime
 	caller context.Context
-	cancel context.CancelFunc
 	idle   *idleTimeout // nil unless the Run may take longer than Config.Timeout
+	work   work
+
+	checkAt     time.Time  // see watchdog
+	position    int        // its index in watchdog.runs plus 1, or 0
+	slowOrEnded task.Event // the Run has taken slowAfter, or has ended
 
 	// Config.Values runs a user's code, so it is called on first use: newRun may hold a lock.
 	valuesOnce sync.Once
 	values     context.Context // set by valuesOnce; may be nil
 
 	began   time.Time
-	loads   *Loads
-	group   string
-	shown   *redact.Keys
+	loads   *Loads // nil in a context of Nested
 	keys    []Key
 	flights []*Flight
 	parent  *Run                   // the Run whose Loader began this Run, or nil
 	names   func() map[string]bool // returns the set of key names; nil for a single key
 
+	// The slice spare has the memory for further flights. With the three arrays, a Run of a single
+	// key takes one allocation.
+	spare     []loadFlight
+	oneSpare  [1]loadFlight
+	oneKey    [1]Key
+	oneFlight [1]*Flight
+
 	waiters  atomic.Int64 // the callers waiting for any of its flights; negative after Drop
 	kept     atomic.Bool  // keep was called, so waiters may include one that is not a caller
 	timedOut atomic.Bool  // callers have stopped waiting for a Loader that ignores its context
 	nests    atomic.Bool  // its Loader has waited for a Get
-	mayNest  atomic.Bool  // nests is set, or another member was asked to run its Loader
 	returned atomic.Bool  // its Loader has returned
 
-	restarted atomic.Bool // see Loads.Restart
+	restarted     atomic.Bool // see Loads.Restart
+	dropsUnwanted atomic.Bool // see DropWhenUnwanted
 
 	review     atomic.Pointer[Review]     // nil until the Loader sets one
 	remote     atomic.Pointer[[]string]   // see SetRemote
 	isReviewed atomic.Bool                // a goroutine will review the Run until it ends
 	reviews    atomic.Pointer[time.Timer] // starts that goroutine
 
-	// nesting is closed when mayNest is set. It is nil if the Run was begun for one key.
-	nesting chan struct{}
+	mayNest task.Event // nests is set, or another member was asked to run its Loader
+	isBatch bool       // it was begun for more than one key
 
-	mu         sync.Mutex // guards following
-	onUnwanted []func()
-	waitsFor   []*Flight // the loads on this node that its Loader waits for
+	mu       sync.Mutex // guards following
+	listener Listener
+	waitsFor []*Flight // the loads on this node that its Loader waits for
+}
+
+// work is the function that a Run calls. Exactly one field is set.
+type work struct {
+	one  Load
+	many LoadMany
+}
+
+// loadFlight is the memory of a load's flight.
+type loadFlight struct {
+	flight Flight
+	shared shared
 }
 
 // runKey is the context key of the innermost *Run.
@@ -107,30 +128,32 @@ func (r *Run) Hint() uint8 {
 	return HintOf(r.caller)
 }
 
-// newRun returns a Run that ends at deadline. If Config.MaxTime exceeds the timeout, the Run has an
-// idleTimeout instead, and ends after MaxTime at the latest.
-func (ls *Loads) newRun(caller context.Context, now, deadline time.Time, many bool) *Run {
-	t := ls.table
-	r := &Run{
-		caller: caller, began: now, loads: ls, group: t.cfg.Name, shown: t.cfg.Keys,
-		parent: RunOf(caller),
+// newRun returns a Run for up to so many keys, which ends at deadline. If Config.MaxTime exceeds
+// the timeout, the Run has an idleTimeout instead, and ends after MaxTime at the latest.
+func (ls *Loads) newRun(caller context.Context, w work, keys int, now, deadline time.Time) *Run {
+	r := &Run{caller: caller, work: w, began: now, loads: ls, parent: RunOf(caller), isBatch: keys > 1}
+	r.spare, r.keys, r.flights = r.oneSpare[:], r.oneKey[:0], r.oneFlight[:0]
+	if r.isBatch {
+		r.spare, r.keys, r.flights = make([]loadFlight, keys), make([]Key, 0, keys), make([]*Flight, 0, keys)
 	}
-	if many {
-		r.nesting = make(chan struct{})
-	}
-	timeout := t.Timeout()
-	if t.cfg.MaxTime <= timeout {
-		r.Context, r.cancel = context.WithDeadline(t.cfg.Context, deadline)
-		return r
-	}
-	r.idle = newIdleTimeout(t.cfg.Context, t.cfg.Storing, now, timeout)
-	ctx, cancel := context.WithDeadline(r.idle, now.Add(t.cfg.MaxTime))
-	r.Context = ctx
-	r.cancel = func() {
-		cancel()
-		r.idle.stop()
+	r.life.deadline = deadline
+	if timeout := ls.table.Timeout(); ls.table.cfg.MaxTime > timeout {
+		r.idle = &idleTimeout{timeout: timeout, end: now.Add(timeout)}
+		r.life.deadline = now.Add(ls.table.cfg.MaxTime)
 	}
 	return r
+}
+
+// addFlight adds a key to a Run that has not begun, and returns its flight.
+func (r *Run) addFlight(k Key) *Flight {
+	memory := &r.spare[len(r.flights)]
+	f := &memory.flight
+	f.kind, f.hash, f.key = load, k.Hash, k.Name
+	f.shared = &memory.shared
+	f.ctx, f.cancel, f.run = r, noCancel, r
+	r.keys = append(r.keys, k)
+	r.flights = append(r.flights, f)
+	return f
 }
 
 // growStack grows the stack for nested Loaders while it still has few frames, because each later
@@ -148,7 +171,7 @@ func growStack(use bool) {
 // That Get must return at the parent Run's deadline, so an inline load gets that deadline instead
 // of a full timeout. This is allowed if it shortens the load's timeout by at most 1 %.
 func (ls *Loads) mayRunInline(ctx context.Context, parent *Run, deadline time.Time) bool {
-	if parent == nil || parent.Context == nil || parent.idle != nil || ctx.Done() != parent.Done() {
+	if parent == nil || parent.loads == nil || parent.idle != nil || ctx.Done() != parent.Done() {
 		return false
 	}
 	end, _ := parent.Deadline()
@@ -156,16 +179,7 @@ func (ls *Loads) mayRunInline(ctx context.Context, parent *Run, deadline time.Ti
 	return lost >= 0 && lost <= ls.table.Timeout()/100 && ls.table.MaxTime() == ls.table.Timeout()
 }
 
-func (ls *Loads) runInline(r *Run, run LoadMany) {
-	r.seal()
-	r.parent.waitForAll(r)
-	defer r.parent.stopWaiting(r.flights...)
-	if !ls.table.cfg.Tasks.Do(func() { ls.execute(r, run) }) {
-		ls.refuse(r)
-	}
-}
-
-// Value implements context.Context. It checks r.Context before the other values, because package
+// Value implements context.Context. It checks r.life before the other values, because package
 // context uses Value to find the parent that cancels a derived context.
 func (r *Run) Value(key any) any {
 	switch key.(type) {
@@ -176,7 +190,7 @@ func (r *Run) Value(key any) any {
 	case interface{ inherited() }:
 		return r.caller.Value(key)
 	}
-	if v := r.Context.Value(key); v != nil {
+	if v := r.life.childValue(key); v != nil {
 		return v
 	}
 	r.valuesOnce.Do(r.deriveValues)
@@ -223,15 +237,6 @@ func (r *Run) PatientUntil(limit time.Time) time.Time {
 	return limit
 }
 
-// timeLeft returns the time until the Run ends, if it makes no progress.
-func (r *Run) timeLeft() time.Duration {
-	end, _ := r.Deadline()
-	if r.idle != nil {
-		return min(time.Until(end), r.idle.left())
-	}
-	return time.Until(end)
-}
-
 // join counts one more caller that waits for a flight. It returns false if the Run was dropped.
 func (r *Run) join() bool {
 	for n := r.waiters.Load(); n >= 0; n = r.waiters.Load() {
@@ -244,14 +249,17 @@ func (r *Run) join() bool {
 
 // leave undoes join.
 func (r *Run) leave() {
-	if r.waiters.Add(-1) != 0 || r.Err() != nil {
+	if r.waiters.Add(-1) != 0 || r.life.ended.IsSet() {
 		return
 	}
+	if r.dropsUnwanted.Load() {
+		r.Drop()
+	}
 	r.mu.Lock()
-	notify := r.onUnwanted
+	listener := r.listener
 	r.mu.Unlock()
-	for _, f := range notify {
-		f()
+	if listener != nil {
+		listener.NoteUnwanted()
 	}
 }
 
@@ -261,7 +269,7 @@ func (r *Run) leave() {
 func (r *Run) keep(open context.Context) {
 	if !r.kept.Swap(true) && r.join() {
 		stop := context.AfterFunc(open, r.leave)
-		context.AfterFunc(r.Context, func() { stop() })
+		context.AfterFunc(r, func() { stop() })
 	}
 }
 
@@ -274,20 +282,29 @@ func (r *Run) hasCallers() bool {
 	return n > 1 || (n == 1 && !r.kept.Load())
 }
 
-// OnUnwanted registers f to be called, with no lock held, whenever the last waiter leaves.
-func (r *Run) OnUnwanted(f func()) {
+// Listener is told, with no lock held, whenever the last waiter of a Run leaves.
+type Listener interface{ NoteUnwanted() }
+
+// SetListener replaces the Run's Listener. r may be nil.
+func (r *Run) SetListener(l Listener) {
 	if r != nil {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.onUnwanted = append(r.onUnwanted, f)
+		r.listener = l
 	}
+}
+
+// DropWhenUnwanted calls Drop now, and whenever the last waiter leaves.
+func (r *Run) DropWhenUnwanted() {
+	r.dropsUnwanted.Store(true)
+	r.Drop()
 }
 
 // Drop cancels the Run if it has no waiters, and reports whether it is dropped now. If the Loader
 // still returns a value, that value is used. Otherwise later callers begin a new Run.
 func (r *Run) Drop() bool {
 	if r != nil && r.waiters.CompareAndSwap(0, -1) {
-		r.cancel()
+		r.end(context.Canceled)
 	}
 	return r.IsDropped()
 }
@@ -329,11 +346,7 @@ func (r *Run) Nests() bool { return r != nil && r.nests.Load() }
 
 // NoteMayGet must be called before another member runs the Run's Loader. The remote Loader may Get
 // another key of the same batch, without a call of NoteGet on this member.
-func (r *Run) NoteMayGet() {
-	if !r.mayNest.Swap(true) && r.nesting != nil {
-		close(r.nesting)
-	}
-}
+func (r *Run) NoteMayGet() { r.mayNest.Set() }
 
 // NoteReturn must be called if the Run's Loader has returned but its flights end later. They can no
 // longer be part of a cycle, so a nested Get may then wait for them.
@@ -349,13 +362,6 @@ func (r *Run) isWithinBatchOf(ls *Loads, key string) bool {
 	return false
 }
 
-// seal is called once the Run has all of its keys.
-func (r *Run) seal() {
-	if len(r.keys) > 1 {
-		r.names = sync.OnceValue(r.collectNames)
-	}
-}
-
 func (r *Run) collectNames() map[string]bool {
 	names := make(map[string]bool, len(r.keys))
 	for _, k := range r.keys {
@@ -366,12 +372,8 @@ func (r *Run) collectNames() map[string]bool {
 
 // isNesting reports whether f is part of a batch whose running Loader may be waiting for a Get.
 func (f *Flight) isNesting() bool {
-	select {
-	case <-f.run.nesting: // the Loader runs, so no more keys are added
-		return len(f.run.keys) > 1 && !f.run.returned.Load() && !f.isDone()
-	default:
-		return false
-	}
+	// Once the Loader runs, no more keys are added.
+	return f.run.mayNest.IsSet() && len(f.run.keys) > 1 && !f.run.returned.Load() && !f.isDone()
 }
 
 // ExplainTimeout adds a hint about cycles to err if the Run has timed out and its Loader called
@@ -401,7 +403,8 @@ func (r *Run) waitFor(f *Flight) error {
 	}
 	var names []string
 	for _, step := range append(path, path[0]) {
-		names = append(names, fmt.Sprintf("%s %q", step.run.group, step.run.shown.ForError(step.key)))
+		cfg := &step.run.loads.table.cfg
+		names = append(names, fmt.Sprintf("%s %q", cfg.Name, cfg.Keys.ForError(step.key)))
 	}
 	slices.Reverse(names)
 	return fmt.Errorf("%w: %s", ErrCycle, strings.Join(names, " needs "))
@@ -444,127 +447,6 @@ func (r *Run) stopWaiting(flights ...*Flight) {
 	}
 }
 
-// If Config.MaxTime exceeds Config.Timeout, MaxTime limits the whole Run, and Timeout becomes an
-// idle timeout. A Run is idle while it neither calls Progress nor is between BeginWait and EndWait.
-
-// idleTimeout is the parent context of a Run that may outlast Config.Timeout. It ends with
-// DeadlineExceeded once the Run has been idle for too long.
-type idleTimeout struct {
-	context.Context
-	cancel  context.CancelCauseFunc
-	open    context.Context // once it has ended, the Run gets no more time
-	timeout time.Duration
-
-	mu    sync.Mutex // guards following
-	timer *time.Timer
-	end   time.Time // when the timeout fires if the Run stays idle
-	waits int       // calls of BeginWait without a matching EndWait
-}
-
-// newIdleTimeout returns an idleTimeout that starts now. The caller must call its stop.
-func newIdleTimeout(parent, open context.Context, now time.Time, timeout time.Duration) *idleTimeout {
-	s := &idleTimeout{open: open, timeout: timeout, end: now.Add(timeout)}
-	s.Context, s.cancel = context.WithCancelCause(parent)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.timer = time.AfterFunc(timeout, s.check)
-	return s
-}
-
-// Err implements context.Context.
-func (s *idleTimeout) Err() error {
-	if errors.Is(context.Cause(s.Context), context.DeadlineExceeded) {
-		return context.DeadlineExceeded
-	}
-	return s.Context.Err()
-}
-
-// Value returns nil to hide the embedded context from package context, which would otherwise cancel
-// child contexts with Canceled. This way it calls AfterFunc and Err, and gets DeadlineExceeded.
-func (*idleTimeout) Value(any) any { return nil }
-
-// AfterFunc is context.AfterFunc for s.
-func (s *idleTimeout) AfterFunc(f func()) (stop func() bool) { return context.AfterFunc(s.Context, f) }
-
-// check runs when the timer fires, and rearms it if s.end has moved. Progress only moves s.end,
-// which is cheaper than resetting the timer.
-func (s *idleTimeout) check() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if left := s.leftLocked(); left <= 0 {
-		s.cancel(context.DeadlineExceeded)
-	} else if s.Context.Err() == nil {
-		s.timer.Reset(left)
-	}
-}
-
-func (s *idleTimeout) stop() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.cancel(nil)
-	s.timer.Stop()
-}
-
-// left returns for how much longer the Run may be idle.
-func (s *idleTimeout) left() time.Duration {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.leftLocked()
-}
-
-func (s *idleTimeout) leftLocked() time.Duration {
-	if s.waits > 0 {
-		s.restartLocked()
-	}
-	return time.Until(s.end)
-}
-
-func (s *idleTimeout) restartLocked() {
-	if s.Context.Err() == nil && s.open.Err() == nil {
-		s.end = time.Now().Add(s.timeout)
-	}
-}
-
-// Progress restarts the Run's idle timeout.
-func (r *Run) Progress() { r.noteActivity(0) }
-
-// BeginWait suspends the idle timeout until EndWait, while the Run waits for memory, a Get or a
-// delegated load.
-func (r *Run) BeginWait() { r.noteActivity(1) }
-
-// EndWait undoes BeginWait.
-func (r *Run) EndWait() { r.noteActivity(-1) }
-
-func (r *Run) noteActivity(waits int) {
-	if r == nil || r.idle == nil {
-		return
-	}
-	s := r.idle
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.leftLocked() > 0 { // never revive an expired Run: a wait under Limit may have timed out
-		s.restartLocked()
-	}
-	s.waits += waits
-}
-
-// SilentSince returns the time since t or since the Run's last progress, whichever is shorter.
-func (r *Run) SilentSince(t time.Time) time.Duration {
-	if r == nil || r.idle == nil {
-		return time.Since(t)
-	}
-	return min(time.Since(t), r.idle.timeout-r.idle.left())
-}
-
-// Limit returns ctx with the deadline that the Run has if it stays idle. Some waits take a fraction
-// of their context's remaining time, and that must not be a fraction of Config.MaxTime.
-func (r *Run) Limit(ctx context.Context) (context.Context, context.CancelFunc) {
-	if r == nil || r.idle == nil {
-		return ctx, noCancel
-	}
-	return context.WithTimeout(ctx, r.idle.left())
-}
-
 // Restart cancels a Run whose Loader hangs, and makes its callers begin new loads at once. It does
 // not wait for the Loader, whose later result is not stored. Call it only once the Run has begun.
 func (ls *Loads) Restart(r *Run) {
@@ -572,7 +454,7 @@ func (ls *Loads) Restart(r *Run) {
 		ls.table.detach(f)
 	}
 	r.restarted.Store(true)
-	r.cancel()
+	r.end(context.Canceled)
 }
 
 // mustStartOver reports whether the callers of a load must begin another one, because of Restart.

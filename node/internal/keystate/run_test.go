@@ -14,13 +14,18 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 )
 
+// closing is a keystate.Listener that closes its channel.
+type closing chan struct{}
+
+func (c closing) NoteUnwanted() { close(c) }
+
 func TestRunIsDroppedOnlyWithoutWaiters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, began := newGroup(t), time.Now()
 		var events []string
 		load := func(ctx context.Context, keys []keystate.Key, finish func(int, keystate.Outcome)) {
-			run, unwanted := keystate.RunOf(ctx), make(chan struct{})
-			run.OnUnwanted(func() { close(unwanted) })
+			run, unwanted := keystate.RunOf(ctx), make(closing)
+			run.SetListener(unwanted)
 			events = append(events, fmt.Sprint("dropped ", run.Drop()))
 			<-unwanted
 			events = append(events, fmt.Sprint("unwanted after ", time.Since(began), ", ", ctx.Err()), fmt.Sprint("dropped ", run.Drop(), ", ", ctx.Err()))

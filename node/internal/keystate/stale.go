@@ -113,20 +113,6 @@ func (ls *Loads) AwaitCallers(ctx context.Context, hasStaleValue func(key string
 	}
 }
 
-// takeTimer returns a running timer. Timers are reused, so that a miss allocates none.
-func (ls *Loads) takeTimer(d time.Duration) *time.Timer {
-	if timer, ok := ls.timers.Get().(*time.Timer); ok {
-		timer.Reset(d)
-		return timer
-	}
-	return time.NewTimer(d)
-}
-
-func (ls *Loads) keepTimer(timer *time.Timer) {
-	timer.Stop()
-	ls.timers.Put(timer)
-}
-
 // staleAfterError returns the stale value for a wait that has ended with an error. A caller whose
 // ctx ended before a stale value was due gets none. Nor does a Get in a cycle, because its Loader
 // would compute a new value from its own stale value.

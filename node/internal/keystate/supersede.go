@@ -67,9 +67,7 @@ func (c *Caller) watchForOutdated(w loadWait) <-chan struct{} {
 		ls, r := c.Loads, w.run // so that c and w do not escape
 		r.reviews.Store(time.AfterFunc(firstReview, func() { ls.table.cfg.Tasks.Do(func() { ls.keepReviewing(r) }) }))
 	}
-	s := c.Loads.table.lockShard(w.hash)
-	defer s.mu.Unlock()
-	return w.supersededLocked()
+	return w.superseded.Done()
 }
 
 // mayStartOver reports whether the caller of a superseded load has time for another load. A peer's
@@ -80,24 +78,18 @@ func (ls *Loads) mayStartOver(ctx context.Context, w loadWait) bool {
 	return !limited || time.Until(end) >= ls.table.MaxTime() || time.Since(w.since) <= 2*longestReview
 }
 
-func (f *Flight) supersededLocked() chan struct{} {
-	if f.superseded == nil {
-		f.superseded = make(chan struct{})
-	}
-	return f.superseded
-}
-
 func (ls *Loads) keepReviewing(r *Run) {
+	ctx := r.life.cancelable()
 	for interval := 2 * firstReview; r.Err() == nil; interval = min(2*interval, longestReview) {
-		// r.Context lacks the Run, so the reads of the review do not count as nested Gets.
+		// ctx lacks the Run, so the reads of the review do not count as nested Gets.
 		outdated := make(map[*Flight]bool)
-		r.findOutdated(r.Context, outdated)
+		r.findOutdated(ctx, outdated)
 		for _, f := range r.reviewedFlights() {
 			if outdated[f] || r.isRemote(f.key) {
 				ls.supersede(f)
 			}
 		}
-		task.Sleep(r.Context, interval)
+		task.Sleep(ctx, interval)
 	}
 }
 
@@ -149,5 +141,5 @@ func (ls *Loads) supersede(f *Flight) {
 		s.superseded = make(map[string]*Flight)
 	}
 	s.superseded[f.key] = f
-	close(f.supersededLocked())
+	f.superseded.Set()
 }

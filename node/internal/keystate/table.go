@@ -9,7 +9,7 @@
 // A Get that misses runs through these files:
 //
 //	fetch.go       Fetches.Do joins or runs a fetch from a peer
-//	load.go        Caller.Do joins or starts a load, which runs on its own goroutine
+//	load.go        Caller.Do joins or starts a load, which usually runs on another goroutine
 //	flight.go      what both share: how a flight begins, ends and stores its result
 //
 // A write runs through these:
@@ -26,7 +26,8 @@
 //	prefix.go      invalidations by prefix, and the scan that applies them to the store
 //	lag.go         origins whose replicas lag behind their writes
 //	many.go        the flights of a GetMany
-//	run.go         one call of a Loader: its timeouts, who waits for it, and what it waits for
+//	run.go         one call of a Loader: who waits for it, and what it waits for
+//	deadline.go    when the context of that call ends
 //	stale.go       stale values in place of failed or late loads, and the backoff after a failure
 //	supersede.go   loads whose inputs change while they run
 //	reload.go      the results of reloading values that could not be decoded
@@ -72,6 +73,10 @@ type Config struct {
 	// SelfValidating is set if readers detect outdated values themselves. No write then detaches a
 	// load whose inputs have changed: see supersede.go.
 	SelfValidating bool
+
+	// Inline and DropAfter are those of inner.Options.
+	Inline    bool
+	DropAfter time.Duration
 
 	// Storing may be cancelled before Context. After that the table neither stores entries nor
 	// scans the store, but flights continue for their waiters. It defaults to Context.
@@ -129,6 +134,7 @@ func (t *Table) Init(cfg Config) {
 	t.cfg.Storing = cmp.Or(cfg.Storing, cfg.Context)
 	t.Fetches.table = t
 	t.Loads.table = t
+	t.Loads.watchdog.group = cfg.Context
 	t.Writes.table = t
 	t.Prefixes.table = t
 	t.Holds.table = t
@@ -347,8 +353,8 @@ func (m *flightMap) remove(f *Flight) bool {
 		if *at == f {
 			*at, f.next = f.next, nil
 			m.count--
-			if f.kind == load && !f.ended && f.detached != nil {
-				close(f.detached)
+			if f.kind == load && !f.ended {
+				f.detached.Set()
 			}
 			return true
 		}

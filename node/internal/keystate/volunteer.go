@@ -47,12 +47,12 @@ const volunteerPatience = 50 * time.Millisecond
 func (ls *Loads) StartAsVolunteer(ctx context.Context, keys []Key, most int, run LoadMany) {
 	c := Caller{Loads: ls}
 	late := time.After(volunteerPatience)
-	for _, w := range c.start(ctx, keys, most, false, run) {
+	for _, w := range c.start(ctx, nil, keys, most, false, work{many: run}) {
 		if w.joined {
 			continue
 		}
 		select {
-		case <-w.done:
+		case <-w.done.Done():
 		case <-late:
 			return
 		case <-ctx.Done():

@@ -1,7 +1,6 @@
 package origin
 
 import (
-	"container/list"
 	"context"
 	"errors"
 	"fmt"
@@ -77,10 +76,9 @@ type health struct {
 	slots *limiter
 
 	mu         sync.Mutex    // guards following; lock it before limiter.mu
-	calls      list.List     // each queued or running *Call with role ordinary, oldest first
 	streak     []uint64      // the subjects that have failed since the last answer
 	answeredAt time.Time     // zero before the first answer
-	slowest    time.Duration // decaying maximum of limiter.silence over answered calls
+	slowest    time.Duration // decaying maximum of Call.silenceLocked over answered calls
 
 	tolerated   int // replaces minStreak until toleranceLasts after toleratedAt
 	toleratedAt time.Time
@@ -99,14 +97,8 @@ func (o *Origin) Doubts() bool {
 	h := &o.health
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	switch {
-	case h.isBroken:
-		return true
-	case len(h.streak)+h.calls.Len() < minStreak: // too few, even if all running calls have stalled
-		return false
-	}
 	limit := h.streakLimitLocked()
-	return h.countFailingLocked(limit) >= limit
+	return h.isBroken || h.countFailingLocked(limit) >= limit
 }
 
 // State returns what this member knows of its own access to the origin.
@@ -139,7 +131,7 @@ func (o *Origin) IsBroken() bool {
 
 // streakLimitLocked returns how many different keys must fail in a row to cause doubt.
 func (h *health) streakLimitLocked() int {
-	if time.Since(h.toleratedAt) < toleranceLasts {
+	if !h.toleratedAt.IsZero() && time.Since(h.toleratedAt) < toleranceLasts {
 		return h.tolerated
 	}
 	return minStreak
@@ -154,50 +146,36 @@ func (h *health) stallTimeLocked() time.Duration {
 // enough. No call counts as stalled if the origin has answered within the stall time.
 func (h *health) countFailingLocked(enough int) int {
 	limit := h.stallTimeLocked()
-	if h.calls.Len() == 0 || time.Since(h.answeredAt) < limit {
+	if time.Since(h.answeredAt) < limit {
 		return len(h.streak)
 	}
-	failing := slices.Clone(h.streak)
-	for at := h.calls.Front(); at != nil && len(failing) < enough; at = at.Next() {
-		c := at.Value.(*Call)
-		if time.Since(c.queuedAt) < limit {
+	failing, now := slices.Clone(h.streak), time.Now()
+	h.slots.mu.Lock()
+	defer h.slots.mu.Unlock()
+	for at := h.slots.hangs.started.first; at != nil && len(failing) < enough; at = at.next {
+		if now.Sub(at.call.startedAt) < limit {
 			break
 		}
-		if h.slots.silence(c) >= limit {
-			failing = h.cfg.addSubject(failing, c.keys)
+		if at.call.role == ordinary && at.call.silenceLocked(now) >= limit {
+			failing = h.cfg.addSubject(failing, at.call.keys)
 		}
 	}
 	return len(failing)
 }
 
-// watch adds c to h.calls, where it is checked for stalls until unwatch is called.
-func (h *health) watch(c *Call) {
+// note records the outcome of a call that has ended now, after some silence.
+func (h *health) note(c *Call, err error, now time.Time, silence time.Duration) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	c.queuedAt = time.Now()
-	c.watched.enter(&h.calls, c)
-}
-
-func (h *health) unwatch(c *Call) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	c.watched.leave()
-}
-
-// note records the outcome of a call that still has its slot. ctx is the call's context.
-func (h *health) note(ctx context.Context, c *Call, err error) {
-	silence := h.slots.silence(c)
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	isCancelled := errors.Is(ctx.Err(), context.Canceled)
+	isCancelled := errors.Is(c.Err(), context.Canceled)
 	isUnchanged := c.previous != nil && errors.Is(err, ErrUnchanged)
 	switch {
 	case c.inconclusive.Load():
 	case err == nil, c.hasValues, isUnchanged, errors.Is(err, ErrTooLarge):
-		h.noteAnswerLocked(silence)
+		h.noteAnswerLocked(now, silence)
 		h.endStreakLocked(c)
 	case errors.Is(err, ErrNotFound):
-		h.noteAnswerLocked(silence)
+		h.noteAnswerLocked(now, silence)
 		if c.role == probing { // in other calls, the Loader may not have asked the origin
 			h.endStreakLocked(c)
 		}
@@ -213,14 +191,13 @@ func (h *health) note(ctx context.Context, c *Call, err error) {
 func (h *health) noteHung(c *Call) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	c.watched.leave()
 	if len(h.streak) < maxStreak {
 		h.streak = h.cfg.addSubject(h.streak, c.keys)
 	}
 }
 
-func (h *health) noteAnswerLocked(silence time.Duration) {
-	h.answeredAt = time.Now()
+func (h *health) noteAnswerLocked(now time.Time, silence time.Duration) {
+	h.answeredAt = now
 	h.slowest = max(silence, h.slowest-h.slowest/8)
 }
 
@@ -287,7 +264,7 @@ func (h *health) watchProbe(c *Call, least time.Duration) (stop func()) {
 		if !h.noteFailedProbeLocked(c, errStalled) || wasBroken {
 			return nil
 		}
-		return h.hangingLocked()
+		return h.slots.hanging(h.stallTimeLocked() / 2)
 	}
 	timer = time.AfterFunc(limit, func() {
 		for _, run := range hanging() {
@@ -302,33 +279,33 @@ func (h *health) watchProbe(c *Call, least time.Duration) (stop func()) {
 	}
 }
 
-// hangingLocked returns the Runs in h.calls that are queued, or idle for half the stall time.
-func (h *health) hangingLocked() (runs []*keystate.Run) {
-	for at := h.calls.Front(); at != nil; at = at.Next() {
-		c := at.Value.(*Call)
-		if h.slots.isQueued(c) || h.slots.silence(c) >= h.stallTimeLocked()/2 {
-			runs = append(runs, c.run)
+// hanging returns the Runs of the ordinary calls that are queued, or have been silent for limit.
+func (l *limiter) hanging(limit time.Duration) (runs []*keystate.Run) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, q := range []*queue{&l.hangs.started, &l.waiting} {
+		for at := q.first; at != nil; at = at.next {
+			if c := at.call; c.role == ordinary && (c.waits || c.silenceLocked(time.Now()) >= limit) {
+				runs = append(runs, c.run)
+			}
 		}
 	}
 	return runs
 }
 
-func (l *limiter) isQueued(c *Call) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return c.waits
-}
-
-// silence returns for how long a call has waited for the origin without progress. It is 0 while the
-// call waits for a slot or for a Get.
 func (l *limiter) silence(c *Call) time.Duration {
 	l.mu.Lock()
-	held, since := c.held, c.heldAt
-	l.mu.Unlock()
-	if !held {
+	defer l.mu.Unlock()
+	return c.silenceLocked(time.Now())
+}
+
+// silenceLocked returns for how long a call has waited for the origin without progress. It is 0
+// while the call waits for a slot or for a Get. The caller must hold limiter.mu.
+func (c *Call) silenceLocked(now time.Time) time.Duration {
+	if !c.held {
 		return 0
 	}
-	return c.run.SilentSince(since)
+	return c.run.Silence(now.Sub(c.heldAt))
 }
 
 // An origin is reported as failing if minFailures of its last maxOutcomes calls have failed, each
@@ -408,10 +385,10 @@ func (o *Origin) Failures() Failures {
 	return f
 }
 
-// noteFailedCall records a Loader call on this member that failed. ctx is the call's context.
-func (r *outcomes) noteFailedCall(ctx context.Context, c *Call, err error) {
+// noteFailedCall records a Loader call on this member that failed.
+func (r *outcomes) noteFailedCall(c *Call, err error) {
 	switch {
-	case errors.Is(ctx.Err(), context.Canceled):
+	case errors.Is(c.Err(), context.Canceled):
 	case c.hasValues, errors.Is(err, ErrTooLarge): // the error concerns single keys
 		r.noteAnswer(c.keys)
 	case c.role == probing, c.role == retrying: // the delegated load has its own outcome
@@ -425,11 +402,13 @@ func (r *outcomes) noteFailedCall(ctx context.Context, c *Call, err error) {
 }
 
 func (r *outcomes) noteAnswer(keys []string) {
-	subject := r.cfg.subject(keys[0])
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if r.answers >= maxOutcomes && len(r.recent) == maxOutcomes { // recent has only answers
+		return
+	}
 	r.forgetIfRecoveredLocked()
-	r.addLocked(outcome{subject: subject})
+	r.addLocked(outcome{subject: r.cfg.subject(keys[0])})
 	r.answers++
 }
 

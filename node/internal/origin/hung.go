@@ -1,12 +1,9 @@
 package origin
 
 import (
-	"container/list"
 	"errors"
 	"slices"
 	"time"
-
-	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
 // Go cannot stop a Loader that ignores its context. A call is hung once it has outlived its context
@@ -36,8 +33,8 @@ var errHung = errors.New("the loader did not return after cancellation")
 
 // hangs is the part of a limiter that deals with hung calls. limiter.mu guards it.
 type hangs struct {
-	started      list.List // each *Call whose Loader runs, and is not hung
-	isPatrolling bool      // a call of patrol is due
+	started      queue // the calls whose Loaders run, and are not hung
+	isPatrolling bool  // a call of patrol is due
 
 	count  int             // hung calls that have not returned
 	lastAt time.Time       // when a call was last found hung
@@ -48,20 +45,8 @@ type hangs struct {
 	probeAt time.Time
 }
 
-// start begins to watch a call that has got its first slot. ended is closed when its context ends.
-func (l *limiter) start(c *Call, ended <-chan struct{}) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	c.ended = ended
-	c.startedAt = time.Now()
-	c.started.enter(&l.hangs.started, c)
-	l.keepPatrollingLocked()
-}
-
-// finish is called when the Loader of a call has returned. It reports whether the call was hung.
-func (l *limiter) finish(c *Call) (wasHung bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+// finishLocked is called when a call's Loader has returned. It reports whether the call was hung.
+func (l *limiter) finishLocked(c *Call) (wasHung bool) {
 	h := &l.hangs
 	for i := 0; len(h.keys) > 0 && i < len(c.keys); i++ {
 		delete(h.keys, c.keys[i])
@@ -92,7 +77,7 @@ func (l *limiter) mustYieldLocked(c *Call) bool {
 // keepPatrollingLocked schedules the next patrol. An idle limiter has no timer.
 func (l *limiter) keepPatrollingLocked() {
 	h := &l.hangs
-	if !h.isPatrolling && !l.closed && h.started.Len()+h.blocked > 0 {
+	if !h.isPatrolling && !l.closed && h.started.length+h.blocked > 0 {
 		h.isPatrolling = true
 		time.AfterFunc(patrolEvery, l.patrol)
 	}
@@ -121,10 +106,10 @@ func (l *limiter) patrol() {
 // takeHung removes the calls that have outlived their contexts by grace from h.started. It skips a
 // call that waits for a Get, because the load of that Get is the one that hangs.
 func (h *hangs) takeHung(now time.Time, grace time.Duration) (hung []*Call) {
-	for at := h.started.Front(); at != nil; at = at.Next() {
-		c := at.Value.(*Call)
+	for at := h.started.first; at != nil; at = at.next {
+		c := at.call
 		switch {
-		case c.gets > 0 || !task.IsClosed(c.ended):
+		case c.gets > 0 || c.Err() == nil:
 		case c.endedAt.IsZero():
 			c.endedAt = now
 		case now.Sub(c.endedAt) >= grace:
@@ -170,7 +155,7 @@ func (h *hangs) scheduleProbe(now time.Time) {
 // noteHung counts a hung call as a failed load. Its Loader still runs, and may change c.failedKeys.
 func (o *Origin) noteHung(c *Call) {
 	o.cfg.Meter.Load(time.Since(c.startedAt), true)
-	o.last.Store(&lastCall{time.Now(), true})
+	o.fails.Store(true)
 	o.outcomes.noteFailure(c.keys, errHung)
 	if c.role == ordinary {
 		o.health.noteHung(c)

@@ -30,7 +30,7 @@ func (j Job) Failed(err error) Output {
 
 // Run runs a Job that another member has delegated, using this member's Loader.
 func (o *Origin) Run(ctx context.Context, job Job) Output {
-	return o.runJob(ctx, o.newCall(ctx, job.Keys, job.Previous), job)
+	return o.runJob(o.newCall(ctx, job.Keys, job.Previous), job)
 }
 
 // Probe calls this member's Loader for a key that another member has just loaded; took is that
@@ -41,7 +41,7 @@ func (o *Origin) Probe(ctx context.Context, job Job, took time.Duration) bool {
 	c.role = probing
 	c.queuedAt = time.Now()
 	defer o.health.watchProbe(c, 2*took)()
-	return o.runJob(ctx, c, job).Results[0].IsAnswer()
+	return o.runJob(c, job).Results[0].IsAnswer()
 }
 
 // Retry calls a broken member's Loader for a key that has just failed on another member. A value
@@ -49,17 +49,17 @@ func (o *Origin) Probe(ctx context.Context, job Job, took time.Duration) bool {
 func (o *Origin) Retry(ctx context.Context, job Job) Result {
 	c := o.newCall(ctx, job.Keys, nil)
 	c.role = retrying
-	return o.runJob(ctx, c, job).Results[0]
+	return o.runJob(c, job).Results[0]
 }
 
-func (o *Origin) runJob(ctx context.Context, c *Call, job Job) Output {
+func (o *Origin) runJob(c *Call, job Job) Output {
 	var out Output
 	var set settings
 	if job.Many {
-		out.Results, set = o.callMany(ctx, c)
+		out.Results, set = o.callMany(c)
 	} else {
 		out.Results = make([]Result, 1)
-		out.Results[0], set = o.callOne(ctx, c)
+		out.Results[0], set = o.callOne(c)
 	}
 	out.Mark = set.mark
 	out.Private = set.private
@@ -75,7 +75,7 @@ func (o *Origin) delegate(ctx context.Context, job Job) ([]Result, settings) {
 	}
 	if !errors.Is(out.Results[0].Err, ErrOverloaded) && ctx.Err() == nil {
 		failed := !slices.ContainsFunc(out.Results, Result.IsAnswer)
-		o.last.Store(&lastCall{time.Now(), failed})
+		o.fails.Store(failed)
 		if failed {
 			keys, err := o.cfg.blame(job.Keys, out.Results)
 			o.outcomes.noteFailure(keys, err)

@@ -2,7 +2,6 @@ package origin
 
 import (
 	"cmp"
-	"container/list"
 	"context"
 	"errors"
 	"math"
@@ -44,35 +43,63 @@ type limiter struct {
 	strain     strain
 	hangs      hangs
 
-	// Lists of *waiter, oldest first. Calls in resuming gave up their slot for a nested Get.
-	waiting, resuming list.List
+	// The calls that wait for a slot. Those in resuming gave up their slot for a nested Get.
+	waiting, resuming queue
 
-	// Lists of each *Call that has a slot and may be unwanted, and so preempted. Newest last.
-	refreshes, abandoned list.List
+	// The calls that have a slot and may be unwanted, and so preempted.
+	refreshes, abandoned queue
 }
 
-// waiter is a call's entry in a queue for slots.
+// waiter is what the place of a call has while it waits for a slot.
 type waiter struct {
-	place
 	since time.Time
 	ready chan bool // receives true if a slot is granted, and false if the call is refused
 }
 
-// place is a position in a list. The zero value is in no list.
-type place struct {
-	in *list.List
-	at *list.Element
+// queue is a linked list of calls, oldest first. Unlike a list.List, it allocates nothing.
+type queue struct {
+	first, last *place
+	length      int
 }
 
-func (p *place) enter(l *list.List, v any) { p.leave(); p.in, p.at = l, l.PushBack(v) }
+// place is the position of a call in a queue. The zero value is in none.
+type place struct {
+	call       *Call
+	waiter     *waiter // only in limiter.waiting and limiter.resuming
+	in         *queue
+	prev, next *place
+}
 
-// leave removes p from its list, and reports whether it was in one.
+// enter moves p to the end of a queue.
+func (p *place) enter(q *queue, c *Call) {
+	p.leave()
+	p.call, p.in, p.prev = c, q, q.last
+	if q.last == nil {
+		q.first = p
+	} else {
+		q.last.next = p
+	}
+	q.last = p
+	q.length++
+}
+
+// leave removes p from its queue, and reports whether it was in one.
 func (p *place) leave() bool {
 	if p.in == nil {
 		return false
 	}
-	p.in.Remove(p.at)
-	*p = place{}
+	if p.prev == nil {
+		p.in.first = p.next
+	} else {
+		p.prev.next = p.next
+	}
+	if p.next == nil {
+		p.in.last = p.prev
+	} else {
+		p.next.prev = p.prev
+	}
+	p.in.length--
+	p.in, p.prev, p.next = nil, nil, nil
 	return true
 }
 
@@ -96,17 +123,8 @@ func (l *limiter) usableLocked() int { return min(l.strain.usable(l.slots), l.sl
 // acquire gets a slot for c, waiting if necessary. It returns ErrOverloaded if the call is refused,
 // or has no slot a tenth of LoadTimeout before its deadline. That margin lets the error reach other
 // members that wait for the load, which would otherwise conclude that the origin is slow.
-func (l *limiter) acquire(ctx context.Context, c *Call) error {
-	c.run.OnUnwanted(func() { l.noteUnwanted(c) }) // register first: callers may leave any time
-	if l.acquireFree(c) {
-		return nil
-	}
-	ctx, cancel := c.run.Limit(ctx)
-	defer cancel()
-	if end, ok := ctx.Deadline(); ok {
-		ctx, cancel = context.WithDeadline(ctx, end.Add(-l.expiry.Times().LoadTimeout/10))
-		defer cancel()
-	}
+func (l *limiter) acquire(c *Call) error {
+	c.run.SetListener(c) // first, because callers may leave at any time
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.mustYieldLocked(c) {
@@ -116,30 +134,32 @@ func (l *limiter) acquire(ctx context.Context, c *Call) error {
 	if c.background && !l.hasSpareLocked() && c.run.Drop() {
 		return ErrOverloaded
 	}
-	if !l.awaitSlotLocked(ctx, &l.waiting, c) {
+	if !l.takeFreeLocked() && !l.awaitFirstSlotLocked(c) {
 		if !l.closed && c.run.IsWanted() && l.hangs.blocked == 0 { // else more slots would not help
 			l.refusals.NoSlot(l.slots)
 		}
 		return ErrOverloaded
 	}
 	l.holdLocked(c)
+	c.startedAt = c.heldAt
+	c.started.enter(&l.hangs.started, c)
+	l.keepPatrollingLocked()
 	return nil
 }
 
-// acquireFree is the fast path of acquire. It reports whether c is wanted and got a slot at once.
-func (l *limiter) acquireFree(c *Call) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if !c.run.IsWanted() || l.mustYieldLocked(c) || !l.takeFreeLocked() {
-		return false
+func (l *limiter) awaitFirstSlotLocked(c *Call) bool {
+	ctx, cancel := c.run.Limit(c)
+	defer cancel()
+	if end, ok := ctx.Deadline(); ok {
+		ctx, cancel = context.WithDeadline(ctx, end.Add(-l.expiry.Times().LoadTimeout/10))
+		defer cancel()
 	}
-	l.holdLocked(c)
-	return true
+	return l.awaitSlotLocked(ctx, &l.waiting, c)
 }
 
 // takeFreeLocked takes a slot if one is free and no other call waits.
 func (l *limiter) takeFreeLocked() bool {
-	if l.resuming.Len()+l.waiting.Len() > 0 || l.running >= l.usableLocked() {
+	if l.resuming.length+l.waiting.length > 0 || l.running >= l.usableLocked() {
 		return false
 	}
 	l.running++
@@ -148,17 +168,18 @@ func (l *limiter) takeFreeLocked() bool {
 }
 
 // awaitSlotLocked reports whether it got a slot. It unlocks mu while c waits in the queue.
-func (l *limiter) awaitSlotLocked(ctx context.Context, queue *list.List, c *Call) (got bool) {
+func (l *limiter) awaitSlotLocked(ctx context.Context, q *queue, c *Call) (got bool) {
 	if l.takeFreeLocked() {
 		return true
 	}
 	w := &waiter{since: time.Now(), ready: make(chan bool, 1)}
-	w.enter(queue, w)
+	p := &place{waiter: w}
+	p.enter(q, c)
 	l.dispatchLocked()
-	if w.in == nil {
+	if p.in == nil {
 		return <-w.ready
 	}
-	c.waits = queue == &l.waiting
+	c.waits = q == &l.waiting
 	l.mu.Unlock()
 	select {
 	case got = <-w.ready:
@@ -166,7 +187,7 @@ func (l *limiter) awaitSlotLocked(ctx context.Context, queue *list.List, c *Call
 	}
 	l.mu.Lock()
 	c.waits = false
-	if w.leave() {
+	if p.leave() {
 		l.strain.lose(l.slots)
 	}
 	if got = got || len(w.ready) > 0 && <-w.ready; got && c.run.IsDropped() {
@@ -186,8 +207,9 @@ func (l *limiter) holdLocked(c *Call) {
 	}
 }
 
-// noteUnwanted is called after the last caller of a call has left.
-func (l *limiter) noteUnwanted(c *Call) {
+// NoteUnwanted implements keystate.Listener.
+func (c *Call) NoteUnwanted() {
+	l := &c.origin.limiter
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
@@ -209,18 +231,22 @@ func (l *limiter) markUnwantedLocked(c *Call) {
 	l.preemptLocked()
 }
 
-// release frees the slot of a call whose Loader has returned. It suspends the call permanently, so
-// a Get that the Loader started, and that ends later, does not reacquire the slot in resume.
-func (l *limiter) release(ctx context.Context, c *Call) {
+// release frees the slot of a call whose Loader has returned. It suspends the
+// call permanently, so a Get that the Loader started, and that ends later, does not reacquire the
+// slot in resume. It returns the call's last silence, and whether it was hung.
+func (l *limiter) release(c *Call, now time.Time) (silence time.Duration, wasHung bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	switch err := ctx.Err(); {
+	silence = c.silenceLocked(now)
+	wasHung = l.finishLocked(c)
+	switch err := c.Err(); {
 	case err == nil:
 		l.strain.end(l.slots, c.run.IsWanted())
 	case errors.Is(err, context.DeadlineExceeded):
 		l.strain.timeOut(l.slots)
 	}
 	l.suspendLocked(c)
+	return silence, wasHung
 }
 
 // suspend frees the slot of a call whose Loader begins to wait for a Get.
@@ -262,23 +288,22 @@ func (l *limiter) resume(ctx context.Context, c *Call) {
 
 // dispatchLocked gives the free slots to calls that wait, and refuses those that will get none.
 func (l *limiter) dispatchLocked() {
-	answer := func(at *list.Element, got bool) {
-		w := at.Value.(*waiter)
-		w.leave()
-		w.ready <- got
+	answer := func(p *place, got bool) {
+		p.leave()
+		p.waiter.ready <- got
 	}
-	for ; l.running < l.usableLocked() && l.resuming.Len()+l.waiting.Len() > 0; l.running++ {
-		next := l.waiting.Front()
+	for ; l.running < l.usableLocked() && l.resuming.length+l.waiting.length > 0; l.running++ {
+		next := l.waiting.first
 		if l.strain.isHigh() {
-			next = l.waiting.Back()
+			next = l.waiting.last
 		}
-		answer(cmp.Or(l.resuming.Front(), next), true)
+		answer(cmp.Or(l.resuming.first, next), true)
 		l.strain.admit()
 	}
-	for l.waiting.Len() > 1 {
-		oldest := l.waiting.Front()
-		isLate := l.strain.isOverload(l.slots) && time.Since(oldest.Value.(*waiter).since) > shortWait
-		if !isLate && (l.waiting.Len()-1)/waitersPerSlot < l.slots {
+	for l.waiting.length > 1 {
+		oldest := l.waiting.first
+		isLate := l.strain.isOverload(l.slots) && time.Since(oldest.waiter.since) > shortWait
+		if !isLate && (l.waiting.length-1)/waitersPerSlot < l.slots {
 			break
 		}
 		answer(oldest, false)
@@ -290,15 +315,15 @@ func (l *limiter) dispatchLocked() {
 // preemptLocked drops an unwanted call for each call that waits: first refreshes, and then the
 // loads that were abandoned last.
 func (l *limiter) preemptLocked() {
-	for l.closed || l.cancelling < l.resuming.Len()+l.waiting.Len() {
-		next := l.refreshes.Back()
+	for l.closed || l.cancelling < l.resuming.length+l.waiting.length {
+		next := l.refreshes.last
 		if next == nil && (l.closed || l.strain.mayCancel(l.slots)) {
-			next = l.abandoned.Back()
+			next = l.abandoned.last
 		}
 		if next == nil {
 			return
 		}
-		c := next.Value.(*Call)
+		c := next.call
 		c.unwanted.leave()
 		if !c.run.Drop() {
 			continue // a new caller has joined the load

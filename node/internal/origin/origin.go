@@ -98,8 +98,8 @@ type Origin struct {
 	cfg      Config
 	health   health
 	outcomes outcomes
-	last     atomic.Pointer[lastCall] // never nil
-	turns    chan struct{}            // semaphore that all GetMany calls share: see Turns
+	fails    atomic.Bool   // the latest call has failed
+	turns    chan struct{} // semaphore that all GetMany calls share: see Turns
 }
 
 // New returns an Origin.
@@ -109,31 +109,11 @@ func New(cfg Config) *Origin {
 	o.onHung = o.noteHung
 	o.health = health{cfg: &o.cfg, slots: &o.limiter}
 	o.outcomes.cfg = &o.cfg
-	o.last.Store(&lastCall{})
 	return o
 }
 
-// lastCall records when the latest Loader call ended, and whether it failed.
-type lastCall struct {
-	at     time.Time
-	failed bool
-}
-
-// answersFor is how long an answer counts as evidence that the origin is up. It is short, because
-// calls to a hung origin do not return, and so record no failure.
-const answersFor = time.Second
-
-// Answers reports whether the origin answered the latest call, within answersFor. o may be nil.
-func (o *Origin) Answers() bool {
-	if o == nil {
-		return false
-	}
-	c := o.last.Load()
-	return !c.failed && time.Since(c.at) < answersFor
-}
-
 // Fails reports whether the last call of the Loader has failed. o may be nil.
-func (o *Origin) Fails() bool { return o != nil && o.last.Load().failed }
+func (o *Origin) Fails() bool { return o != nil && o.fails.Load() }
 
 // AtOnce returns how many concurrent loads one GetMany may start. More than maxLoads would queue.
 func AtOnce(maxLoads int) int { return min(task.MaxParallel, maxLoads) }
@@ -182,17 +162,19 @@ func (o *Origin) Load(ctx context.Context, key string, previous *Previous) (keys
 
 // loadOne calls the Loader for a key, on this member or on another one.
 func (o *Origin) loadOne(ctx context.Context, key string, previous *Previous) (Result, settings) {
-	keys := []string{key}
+	c := o.newCall(ctx, nil, previous)
+	c.oneKey[0] = key
+	c.keys, c.failedKeys = c.oneKey[:], c.oneKey[:]
 	if o.Doubts() {
-		if results, set := o.delegate(ctx, Job{Keys: keys, Previous: previous}); results != nil {
+		if results, set := o.delegate(ctx, Job{Keys: c.keys, Previous: previous}); results != nil {
 			return results[0], set
 		}
 	}
-	return o.callOne(ctx, o.newCall(ctx, keys, previous))
+	return o.callOne(c)
 }
 
-func (o *Origin) callOne(ctx context.Context, c *Call) (r Result, set settings) {
-	set, r.Err = o.call(ctx, c, func(ctx context.Context) (err error) {
+func (o *Origin) callOne(c *Call) (r Result, set settings) {
+	set, r.Err = o.call(c, func(ctx context.Context) (err error) {
 		r.Value, err = o.cfg.Load(ctx, c.keys[0])
 		o.takeData(&r.Value, err)
 		return o.cfg.Keys.Filter(c.keys...).Error(err)
@@ -215,12 +197,12 @@ func (o *Origin) loadMany(ctx context.Context, keys []string) ([]Result, setting
 			return results, set
 		}
 	}
-	return o.callMany(ctx, o.newCall(ctx, keys, nil))
+	return o.callMany(o.newCall(ctx, keys, nil))
 }
 
-func (o *Origin) callMany(ctx context.Context, c *Call) ([]Result, settings) {
+func (o *Origin) callMany(c *Call) ([]Result, settings) {
 	var results []Result
-	set, refused := o.call(ctx, c, func(ctx context.Context) error {
+	set, refused := o.call(c, func(ctx context.Context) error {
 		results = o.cfg.LoadMany(ctx, c.keys)
 		filter := o.cfg.Keys.Filter(c.keys...)
 		for i := range results {
@@ -271,7 +253,7 @@ func (o *Origin) LoadOwn(ctx context.Context, keys []string, load OwnLoader) []k
 	isCalled := false
 	c := o.newCall(ctx, keys, nil)
 	c.role = unwatched
-	set, refused := o.call(ctx, c, func(ctx context.Context) error {
+	set, refused := o.call(c, func(ctx context.Context) error {
 		isCalled = true
 		errs := make([]Result, len(keys))
 		load(ctx, keys, func(i int, value any, err error) {
@@ -298,8 +280,7 @@ func (o *Origin) LoadOwn(ctx context.Context, keys []string, load OwnLoader) []k
 type OwnLoader func(ctx context.Context, keys []string, each func(i int, value any, err error))
 
 func (o *Origin) newCall(ctx context.Context, keys []string, previous *Previous) *Call {
-	c := &Call{slots: &o.limiter, run: keystate.RunOf(ctx), keys: keys, failedKeys: keys, previous: previous, server: o.cfg.Server}
-	c.sharesPrevious = o.cfg.SharesLoads
+	c := &Call{Context: ctx, origin: o, run: keystate.RunOf(ctx), keys: keys, failedKeys: keys, previous: previous}
 	if o.cfg.Delegate != nil {
 		c.role = ordinary
 	}
@@ -308,48 +289,47 @@ func (o *Origin) newCall(ctx context.Context, keys []string, previous *Previous)
 
 // call waits for a slot, and then runs the function load, which calls a Loader. It returns the
 // options that the Loader set through its context. The call is counted even if the Loader panics.
-func (o *Origin) call(ctx context.Context, c *Call, load func(context.Context) error) (_ settings, err error) {
-	if c.role == ordinary {
-		o.health.watch(c)
-		defer o.health.unwatch(c)
-	}
-	if err := o.acquire(ctx, c); err != nil {
+func (o *Origin) call(c *Call, load func(context.Context) error) (_ settings, err error) {
+	if err := o.acquire(c); err != nil {
 		return settings{}, err
 	}
-	defer o.release(ctx, c)
 	c.run.Progress() // time in the queue must not count toward the idle timeout
-	o.start(c, ctx.Done())
 	err = keystate.ErrGoexit
-	defer func() {
-		answered := err == nil || errors.Is(err, ErrNotFound) || (c.previous != nil && errors.Is(err, ErrUnchanged))
-		lacksLoader := errors.Is(err, keystate.ErrNoLoader)
-		if lacksLoader {
-			c.SetInconclusive()
-		}
-		failed := !answered && !lacksLoader && !c.run.IsDropped()
-		if wasHung := o.finish(c); !wasHung && !lacksLoader { // noteHung has counted a hung one
-			o.cfg.Meter.Load(time.Since(c.startedAt), failed)
-		}
-		if answered || failed {
-			o.last.Store(&lastCall{time.Now(), failed})
-		}
-		switch {
-		case c.inconclusive.Load():
-		case answered:
-			o.outcomes.noteAnswer(c.keys)
-		case failed:
-			o.outcomes.noteFailedCall(ctx, c, err)
-		}
-		if c.role != unwatched {
-			o.health.note(ctx, c, err)
-		}
-		if err != nil { // there is no value that the store must copy
-			c.releaseMemory()
-		}
-	}()
+	defer func() { o.endCall(c, err) }()
 	began := o.cfg.KeyState.Now()
-	err = load(context.WithValue(ctx, callKey{}, c))
+	err = load(c)
 	return settings{mark: c.Stale(), private: c.private.Load(), began: began}, err
+}
+
+// endCall frees the slot of a call whose Loader has ended with err, and records its outcome.
+func (o *Origin) endCall(c *Call, err error) {
+	now := time.Now()
+	silence, wasHung := o.release(c, now)
+	answered := err == nil || errors.Is(err, ErrNotFound) || (c.previous != nil && errors.Is(err, ErrUnchanged))
+	lacksLoader := errors.Is(err, keystate.ErrNoLoader)
+	if lacksLoader {
+		c.SetInconclusive()
+	}
+	failed := !answered && !lacksLoader && !c.run.IsDropped()
+	if !wasHung && !lacksLoader { // noteHung has counted a hung one
+		o.cfg.Meter.Load(now.Sub(c.startedAt), failed)
+	}
+	if answered || failed {
+		o.fails.Store(failed)
+	}
+	switch {
+	case c.inconclusive.Load():
+	case answered:
+		o.outcomes.noteAnswer(c.keys)
+	case failed:
+		o.outcomes.noteFailedCall(c, err)
+	}
+	if c.role != unwatched {
+		o.health.note(c, err, now, silence)
+	}
+	if err != nil { // there is no value that the store must copy
+		c.releaseMemory()
+	}
 }
 
 // answer turns what a Loader has returned for a key into an answer.
@@ -395,31 +375,29 @@ func CheckSize(what string, bytes, most int) error {
 	return fmt.Errorf("%w: %s of %d bytes exceeds the limit of %d", ErrTooLarge, what, bytes, most)
 }
 
-// Call is a running call of a Loader. Its methods may be called concurrently, and do nothing if it
-// is nil.
+// Call is a running call of a Loader, and its context. Its methods may be called concurrently.
+// Except for those of a context, they do nothing if it is nil.
 //
 // The Loader may Get other keys. Their loads need slots too, on this node or on another one, whose
 // loads may in turn wait for this node's. So a Call gives up its slot while its Loader waits for a
 // Get. Otherwise all slots could be taken by loads that wait for each other.
 type Call struct {
-	slots    *limiter
+	context.Context
+	origin   *Origin
 	run      *keystate.Run
 	previous *Previous     // or nil
 	mark     atomic.Uint64 // an expiry.Mark
 	private  atomic.Bool
 
-	sharesPrevious bool // the Loader gets previous.Data itself, and not a copy
-
 	// These fields are used to track the origin's health.
 	role         role
 	keys         []string
-	failedKeys   []string // all keys, or for a LoadMany only those that failed
-	queuedAt     time.Time
-	watched      place // position in health.calls; guarded by health.mu
+	failedKeys   []string  // all keys, or for a LoadMany only those that failed
+	oneKey       [1]string // the memory of keys, if there is only one
+	queuedAt     time.Time // only of a probe
 	inconclusive atomic.Bool
 	hasValues    bool // a LoadMany returned some values, so its error concerns single keys
 
-	server *transport.Server
 	memory atomic.Pointer[transport.LoadMemory] // nil until Reserve is called
 
 	// limiter.mu guards these fields.
@@ -433,14 +411,24 @@ type Call struct {
 	heldAt time.Time // when the call last got a slot; guarded by limiter.mu
 
 	// These fields are used to find hung calls. They change only under limiter.mu.
-	started   place           // position in hangs.started
-	startedAt time.Time       // when the Loader was called
-	ended     <-chan struct{} // closed when its context ends
-	endedAt   time.Time       // when a patrol first found ended closed
+	started   place     // position in hangs.started
+	startedAt time.Time // when the Loader was called
+	endedAt   time.Time // when a patrol first found that its context had ended
 }
 
 // callKey is the key of the *Call in a Loader's context.
 type callKey struct{}
+
+// Value implements context.Context.
+func (c *Call) Value(key any) any {
+	if key == (callKey{}) {
+		return c
+	}
+	return c.Context.Value(key)
+}
+
+// String keeps package fmt from reading the fields of a context that a Loader logs.
+func (*Call) String() string { return "p2pcache load" }
 
 // CallOf returns the Call of a Loader's context, or nil if ctx does not derive from one.
 func CallOf(ctx context.Context) *Call {
@@ -453,7 +441,7 @@ func (c *Call) Previous() (data []byte, ok bool) {
 	if c == nil || c.previous == nil {
 		return nil, false
 	}
-	if c.sharesPrevious {
+	if c.origin.cfg.SharesLoads {
 		return c.previous.Data, true
 	}
 	return keystate.Clone(c.previous.Data), true
@@ -513,14 +501,14 @@ const minReserved = 32 << 10
 // Reserve waits until it can reserve bytes of memory for a value, or fails with ErrOverloaded. The
 // memory stays reserved until the Run ends, because the store must copy the value first.
 func (c *Call) Reserve(ctx context.Context, bytes int) error {
-	if c == nil || c.run == nil || c.server == nil || bytes < minReserved {
+	if c == nil || c.run == nil || c.origin.cfg.Server == nil || bytes < minReserved {
 		return nil
 	}
 	c.run.BeginWait()
 	defer c.run.EndWait()
 	ctx, cancel := c.run.Limit(ctx)
 	defer cancel()
-	c.memory.CompareAndSwap(nil, c.server.NewLoadMemory())
+	c.memory.CompareAndSwap(nil, c.origin.cfg.Server.NewLoadMemory())
 	m := c.memory.Load()
 	if err := m.Reserve(ctx, bytes); err != nil {
 		m.Release()
@@ -551,7 +539,7 @@ func (c *Call) SuspendForLeaf() *Call {
 	if c != nil {
 		c.run.BeginWait()
 		c.releaseMemory()
-		c.slots.suspend(c)
+		c.origin.suspend(c)
 	}
 	return c
 }
@@ -561,7 +549,7 @@ func (c *Call) SuspendForLeaf() *Call {
 func (c *Call) Resume(ctx context.Context) {
 	if c != nil {
 		c.run.EndWait() // restart the idle timeout first, so that it limits the wait for a slot
-		c.slots.resume(ctx, c)
+		c.origin.resume(ctx, c)
 		c.run.Progress()
 	}
 }
