@@ -94,11 +94,16 @@ func (p *Pool) popLocked() (f func()) {
 	return f
 }
 
-// Close refuses further functions, and waits until all others have returned.
-func (p *Pool) Close() {
+// Stop refuses further functions. The workers end once all others have returned.
+func (p *Pool) Stop() {
 	p.mu.Lock()
+	defer p.mu.Unlock()
 	p.closed, p.idle = true, 0
 	p.wake.Broadcast()
-	p.mu.Unlock()
+}
+
+// Close is like Stop, but waits for the workers.
+func (p *Pool) Close() {
+	p.Stop()
 	p.running.Wait()
 }

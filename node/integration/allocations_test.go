@@ -67,8 +67,29 @@ func TestAColdGetCostsLittle(t *testing.T) {
 			_, err := g.GetString(t.Context(), keys[0])
 			return err
 		})
-		if allocs > most || goroutines > 1.5 {
+		if allocs > most || goroutines > 0.5 {
 			t.Errorf("%d members: %v allocations and %v goroutines", members, allocs, goroutines)
+		}
+	}
+}
+
+func TestAColdGetManyStartsNoGoroutineForEachKey(t *testing.T) {
+	loadMany := func(_ context.Context, keys []string) (map[string]node.Value, error) {
+		values := make(map[string]node.Value, len(keys))
+		for _, key := range keys {
+			values[key] = node.Value{}
+		}
+		return values, nil
+	}
+	for members := 1; members <= 2; members++ {
+		for mostAllocs, cfg := range map[float64]node.GroupConfig{5: {LoadMany: loadMany}, 14: {Load: loadNothing}} {
+			allocs, goroutines := costOfMisses(t, members, 500, cfg, func(g *node.Group, keys []string) error {
+				_, err := g.GetMany(t.Context(), keys)
+				return err
+			})
+			if allocs > mostAllocs || goroutines > 0.5 {
+				t.Errorf("%d members, LoadMany %v: %v allocations and %v goroutines for each key", members, cfg.LoadMany != nil, allocs, goroutines)
+			}
 		}
 	}
 }

@@ -199,18 +199,11 @@ func (r *Run) begin(isInline bool) {
 		r.parent.waitForAll(r)
 		defer r.parent.stopWaiting(r.flights...)
 	}
-	if (isInline && t.cfg.Tasks.Do(r.execute)) || (!isInline && t.cfg.Tasks.Go(r.executeAlone)) {
+	if (isInline && t.cfg.Tasks.Do(r.execute)) || (!isInline && t.cfg.Tasks.Go(r.execute)) {
 		return
 	}
 	t.fail(r.flights, ErrClosed)
 	r.end(context.Canceled)
-}
-
-func (r *Run) executeAlone() {
-	if r.loads.table.cfg.SelfValidating {
-		growStack(false)
-	}
-	r.execute()
 }
 
 func (r *Run) execute() {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -154,17 +153,6 @@ func (r *Run) addFlight(k Key) *Flight {
 	r.keys = append(r.keys, k)
 	r.flights = append(r.flights, f)
 	return f
-}
-
-// growStack grows the stack for nested Loaders while it still has few frames, because each later
-// doubling would copy all of them. Pass false: the frame is then reserved, but not touched.
-//
-//go:noinline
-func growStack(use bool) {
-	if use {
-		var room [24 << 10]byte
-		runtime.KeepAlive(&room)
-	}
 }
 
 // mayRunInline reports whether a Loader's Get with ctx can run its load on the Loader's goroutine.

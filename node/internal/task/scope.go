@@ -5,9 +5,10 @@ package task
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/errgroup"
+	"github.com/p2pcache/p2pcache/internal/workers"
 )
 
 // Scope tracks the goroutines of one owner. The zero value is ready to use. Its methods may be
@@ -15,6 +16,9 @@ import (
 type Scope struct {
 	// Parent, if not nil, owns the goroutines as well: it waits for them, and may refuse them.
 	Parent *Scope
+
+	// Workers runs the functions of Go, also for the Scope's children. Close stops it.
+	Workers workers.Pool
 
 	mu      sync.Mutex // guards following
 	running int
@@ -27,11 +31,14 @@ func (s *Scope) Go(f func()) bool {
 	if !s.begin() {
 		return false
 	}
-	go func() {
+	root := s
+	for root.Parent != nil {
+		root = root.Parent
+	}
+	return root.Workers.Go(func() {
 		defer s.end()
 		f()
-	}()
-	return true
+	})
 }
 
 // Do is Go on the caller's goroutine.
@@ -70,6 +77,7 @@ func (s *Scope) end() {
 // Close refuses new goroutines, and waits for those that run until none is left or the time is up.
 // It returns how many still run. It must be called once.
 func (s *Scope) Close(timeout time.Duration) (running int) {
+	defer s.Workers.Stop()
 	s.mu.Lock()
 	s.idle = make(chan struct{})
 	if s.running == 0 {
@@ -109,20 +117,28 @@ const MaxParallel = 64
 // Each calls do with 0 to n-1, MaxParallel at a time, and returns when all calls have.
 func Each(n int, do func(i int)) { EachUpTo(MaxParallel, n, do) }
 
-// EachUpTo is Each with at most so many calls at a time. A single call runs on the caller's
-// goroutine.
+// EachUpTo is Each with at most so many calls at a time. The caller's goroutine makes calls too.
+// Each goroutine starts the next one, so calls that do not block need only a few.
 func EachUpTo(most, n int, do func(i int)) {
-	switch n {
-	case 0:
-		return
-	case 1:
-		do(0)
+	if n <= 1 {
+		for i := range n {
+			do(i)
+		}
 		return
 	}
-	var all errgroup.Group
-	all.SetLimit(most)
-	for i := range n {
-		all.Go(func() error { do(i); return nil })
+	var begun atomic.Int64
+	var others sync.WaitGroup
+	defer others.Wait()
+	var work func(more int)
+	work = func(more int) {
+		for i := int(begun.Add(1)) - 1; i < n; i = int(begun.Add(1)) - 1 {
+			if more > 0 && i < n-1 {
+				rest := more - 1
+				others.Go(func() { work(rest) })
+				more = 0
+			}
+			do(i)
+		}
 	}
-	_ = all.Wait() // no call fails
+	work(most - 1)
 }

@@ -1,6 +1,7 @@
 package task_test
 
 import (
+	"runtime"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -46,7 +47,9 @@ func TestEachCallsAllWithinItsLimit(t *testing.T) {
 			called := make([]atomic.Bool, n)
 			var running, most atomic.Int32
 			task.EachUpTo(7, n, func(i int) {
-				most.Store(max(most.Load(), running.Add(1)))
+				running.Add(1)
+				time.Sleep(time.Second)
+				most.CompareAndSwap(0, running.Load())
 				time.Sleep(time.Second)
 				running.Add(-1)
 				if called[i].Swap(true) {
@@ -58,7 +61,7 @@ func TestEachCallsAllWithinItsLimit(t *testing.T) {
 					t.Errorf("%d of %d is not called", i, n)
 				}
 			}
-			if most.Load() > 7 {
+			if int(most.Load()) != min(n, 7) {
 				t.Errorf("of %d, %d run at a time", n, most.Load())
 			}
 		}
@@ -79,5 +82,19 @@ func TestAParentWaitsForAndRefusesTheGoroutinesOfItsChild(t *testing.T) {
 		if running := child.Close(time.Hour); running != 0 {
 			t.Errorf("%d still run", running)
 		}
+	})
+}
+
+func TestIdleWorkersEndWithTheirScope(t *testing.T) {
+	synctest.Test(t, func(*testing.T) { // it fails if a goroutine stays
+		var parent task.Scope
+		parent.Workers.MaxIdle = 2
+		child := task.Scope{Parent: &parent}
+		child.Go(runtime.Goexit)
+		for range 5 {
+			child.Go(func() { time.Sleep(time.Second) })
+		}
+		child.Close(time.Minute)
+		parent.Close(0)
 	})
 }
