@@ -40,16 +40,15 @@ func (fs *Fetches) Do(ctx context.Context, since, now time.Time, hash uint64, ke
 	defer fs.recycle(own)
 	f := &own.flight
 	f.SetKey(hash, key, ModeOf(ctx))
-	other := fs.begin(f, t.StampAt(now))
-	// A joined flight began before this call, so its answer may predate a completed write: see
-	// Answer.Covers. In that case, retry once: the next flight begins after this call did.
-	if other != nil {
+	for other := fs.begin(f, t.StampAt(now)); other != nil; other = fs.begin(f, t.StampAt(now)) {
 		*a, err = fs.Wait(ctx, other, now, f.mode)
 		if a.Private {
 			*a, err = fs.DoUnshared(ctx, since, hash, key)
 			return err
 		}
-		if err != nil || (!mayMissWrites && a.Covers(now)) {
+		// A joined flight began before this call, so its answer may predate a completed write: see
+		// Answer.Covers. In that case, retry once: the next flight begins after this call did.
+		if err != nil || f.mode&Again != 0 || (!mayMissWrites && a.Covers(now)) {
 			return err
 		}
 		if other.joined.Before(since) { // count SoftTimeout from the earliest waiter
@@ -57,14 +56,6 @@ func (fs *Fetches) Do(ctx context.Context, since, now time.Time, hash uint64, ke
 		}
 		now = time.Now()
 		f.mode |= AgainAfter(now.Sub(since))
-		other = fs.begin(f, t.StampAt(now))
-	}
-	if other != nil {
-		*a, err = fs.Wait(ctx, other, now, f.mode)
-		if a.Private {
-			*a, err = fs.DoUnshared(ctx, since, hash, key)
-		}
-		return err
 	}
 	ran := false
 	defer func() {

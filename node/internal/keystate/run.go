@@ -48,7 +48,7 @@ type Run struct {
 	oneFlight [1]*Flight
 
 	waiters  atomic.Int64 // the callers waiting for any of its flights; negative after Drop
-	kept     atomic.Bool  // keep was called, so waiters may include one that is not a caller
+	kept     atomic.Bool  // keep was called
 	timedOut atomic.Bool  // callers have stopped waiting for a Loader that ignores its context
 	nests    atomic.Bool  // its Loader has waited for a Get
 	returned atomic.Bool  // its Loader has returned
@@ -263,12 +263,6 @@ func (r *Run) keep(open context.Context) {
 
 // IsWanted reports whether any caller waits for the Run.
 func (r *Run) IsWanted() bool { return r == nil || r.waiters.Load() > 0 }
-
-// hasCallers reports whether the Run has a waiter other than the artificial one that keep adds.
-func (r *Run) hasCallers() bool {
-	n := r.waiters.Load()
-	return n > 1 || (n == 1 && !r.kept.Load())
-}
 
 // Listener is told, with no lock held, whenever the last waiter of a Run leaves.
 type Listener interface{ NoteUnwanted() }

@@ -4,10 +4,7 @@ import (
 	"context"
 	"errors"
 	"maps"
-	"slices"
 	"time"
-
-	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
 // A stale value may be served in place of a load that fails or takes too long. Each caller looks it
@@ -29,9 +26,6 @@ const (
 	// stalePoll is how often a caller rechecks the store if a stale value is due but there is none.
 	// A handoff or a snapshot may bring one at any moment.
 	stalePoll = 100 * time.Millisecond
-
-	// callersPoll is how often AwaitCallers checks for waiters.
-	callersPoll = 10 * time.Millisecond
 
 	// failureBytes is the approximate memory per Failure. Table.resultBytes is a shard's limit.
 	failureBytes = 96
@@ -100,17 +94,6 @@ func (c *Caller) staleValue(w loadWait) (Answer, bool) {
 		w.run.keep(c.Loads.table.cfg.Storing)
 	}
 	return a, true
-}
-
-// AwaitCallers waits until ctx ends, or no caller waits for a currently running load whose key has
-// a stale value. Call it before emptying the store, so that those callers can still get the value.
-func (ls *Loads) AwaitCallers(ctx context.Context, hasStaleValue func(key string) bool) {
-	for loads := ls.all(); ; {
-		loads = slices.DeleteFunc(loads, func(f *Flight) bool { return !f.run.hasCallers() || !hasStaleValue(f.key) })
-		if len(loads) == 0 || !task.Sleep(ctx, callersPoll) {
-			return
-		}
-	}
 }
 
 // staleAfterError returns the stale value for a wait that has ended with an error. A caller whose

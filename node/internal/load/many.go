@@ -95,44 +95,23 @@ func mustBeAlone(results []keystate.Result) (indices []int) {
 
 // Together loads keys in batches, as the first step of LoadKeys. A key that must be loaded by
 // itself fails with keystate.ErrRetryUnshared.
-func (r *Runner) Together(
-	ctx context.Context, since time.Time, names []string,
-) []keystate.Result {
-	var results []keystate.Result
-	for some := range slices.Chunk(r.keysOf(names), r.KeysAtOnce()) {
-		results = append(results, r.together(ctx, since, some)...)
-	}
-	return results
-}
-
-// together implements Together for at most KeysAtOnce keys. It overwrites the slice keys.
-func (r *Runner) together(
-	ctx context.Context, since time.Time, keys []keystate.Key,
-) []keystate.Result {
-	var results []keystate.Result // nil as long as all keys need a load
-	var needed []bool
-	rest := keys[:0]
-	for i, k := range keys {
-		a, ok := r.WithoutLoad(ctx, since, k.Hash, k.Name)
-		if !ok {
-			rest = append(rest, k)
-			continue
+func (r *Runner) Together(ctx context.Context, since time.Time, names []string) []keystate.Result {
+	results := make([]keystate.Result, len(names))
+	for some := range slices.Chunk(results, r.KeysAtOnce()) {
+		keys, waiting := make([]keystate.Key, 0, len(some)), make([]*keystate.Result, 0, len(some))
+		for i, name := range names[:len(some)] {
+			hash := r.Store.Space.Hash(name)
+			if a, ok := r.WithoutLoad(ctx, since, hash, name); ok {
+				some[i].Answer = a
+				continue
+			}
+			keys = append(keys, keystate.Key{Hash: hash, Name: name})
+			waiting = append(waiting, &some[i])
 		}
-		if results == nil {
-			results = make([]keystate.Result, len(keys))
-			needed = slices.Repeat([]bool{true}, len(keys))
+		for n, result := range r.caller(since).DoMany(ctx, keys, r.MaxKeys(), r.findOrLoad) {
+			*waiting[n] = result
 		}
-		results[i].Answer = a
-		needed[i] = false
-	}
-	loaded := r.caller(since).DoMany(ctx, rest, r.MaxKeys(), r.findOrLoad())
-	if results == nil {
-		return loaded
-	}
-	for i := range results {
-		if needed[i] {
-			results[i], loaded = loaded[0], loaded[1:]
-		}
+		names = names[len(some):]
 	}
 	return results
 }
@@ -145,31 +124,29 @@ func (r *Runner) keysOf(names []string) []keystate.Key {
 	return keys
 }
 
-// findOrLoad returns the function that searches for a batch of keys, and loads those not found.
-func (r *Runner) findOrLoad() keystate.LoadMany {
-	return func(ctx context.Context, keys []keystate.Key, finish func(int, keystate.Outcome)) {
-		done := make([]bool, len(keys))
-		task.Each(len(keys), func(i int) {
-			out, ok := r.findUnlessBackingOff(ctx, keys[i].Hash, keys[i].Name)
-			done[i] = ok
-			if ok {
-				finish(i, out)
-			}
-		})
-		if r.shouldAllYield(ctx, done) {
-			for i := range keys {
-				if !done[i] {
-					finish(i, yielded())
-				}
-			}
-			return
+// findOrLoad searches for a batch of keys, and loads those not found.
+func (r *Runner) findOrLoad(ctx context.Context, keys []keystate.Key, finish func(int, keystate.Outcome)) {
+	done := make([]bool, len(keys))
+	task.Each(len(keys), func(i int) {
+		out, ok := r.findUnlessBackingOff(ctx, keys[i].Hash, keys[i].Name)
+		done[i] = ok
+		if ok {
+			finish(i, out)
 		}
-		add, flush := r.finishing(ctx, keys, finish)
-		r.askOriginForRest(ctx, keys, done, func(i int, a keystate.Answer, err error) {
-			add(i, r.outcome(a, err))
-		})
-		flush()
+	})
+	if r.shouldAllYield(ctx, done) {
+		for i := range keys {
+			if !done[i] {
+				finish(i, yielded())
+			}
+		}
+		return
 	}
+	add, flush := r.finishing(ctx, keys, finish)
+	r.askOriginForRest(ctx, keys, done, func(i int, a keystate.Answer, err error) {
+		add(i, r.outcome(a, err))
+	})
+	flush()
 }
 
 // shouldAllYield is shouldYield for the keys of a batch with !done[i]. If one of them needs a call
@@ -187,8 +164,7 @@ func (r *Runner) shouldAllYield(ctx context.Context, done []bool) bool {
 func (r *Runner) askOriginForRest(
 	ctx context.Context, keys []keystate.Key, done []bool, each func(i int, a keystate.Answer, err error),
 ) {
-	var rest []int
-	var names []string
+	rest, names := make([]int, 0, len(keys)), make([]string, 0, len(keys))
 	for i, k := range keys {
 		if !done[i] {
 			rest = append(rest, i)

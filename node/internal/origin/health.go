@@ -152,12 +152,13 @@ func (h *health) countFailingLocked(enough int) int {
 	failing, now := slices.Clone(h.streak), time.Now()
 	h.slots.mu.Lock()
 	defer h.slots.mu.Unlock()
-	for at := h.slots.hangs.started.first; at != nil && len(failing) < enough; at = at.next {
-		if now.Sub(at.call.startedAt) < limit {
+	for at := h.slots.hangs.started.Front(); at != nil && len(failing) < enough; at = at.Next() {
+		c := at.Value.(*Call)
+		if now.Sub(c.startedAt) < limit {
 			break
 		}
-		if at.call.role == ordinary && at.call.silenceLocked(now) >= limit {
-			failing = h.cfg.addSubject(failing, at.call.keys)
+		if c.role == ordinary && c.silenceLocked(now) >= limit {
+			failing = h.cfg.addSubject(failing, c.keys)
 		}
 	}
 	return len(failing)
@@ -283,11 +284,14 @@ func (h *health) watchProbe(c *Call, least time.Duration) (stop func()) {
 func (l *limiter) hanging(limit time.Duration) (runs []*keystate.Run) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, q := range []*queue{&l.hangs.started, &l.waiting} {
-		for at := q.first; at != nil; at = at.next {
-			if c := at.call; c.role == ordinary && (c.waits || c.silenceLocked(time.Now()) >= limit) {
-				runs = append(runs, c.run)
-			}
+	for at := l.hangs.started.Front(); at != nil; at = at.Next() {
+		if c := at.Value.(*Call); c.role == ordinary && c.silenceLocked(time.Now()) >= limit {
+			runs = append(runs, c.run)
+		}
+	}
+	for at := l.waiting.Front(); at != nil; at = at.Next() {
+		if c := at.Value.(*waiter).call; c.role == ordinary {
+			runs = append(runs, c.run)
 		}
 	}
 	return runs

@@ -1,6 +1,7 @@
 package origin
 
 import (
+	"container/list"
 	"errors"
 	"slices"
 	"time"
@@ -33,8 +34,8 @@ var errHung = errors.New("the loader did not return after cancellation")
 
 // hangs is the part of a limiter that deals with hung calls. limiter.mu guards it.
 type hangs struct {
-	started      queue // the calls whose Loaders run, and are not hung
-	isPatrolling bool  // a call of patrol is due
+	started      list.List // each *Call whose Loader runs, and is not hung; oldest first
+	isPatrolling bool      // a call of patrol is due
 
 	count  int             // hung calls that have not returned
 	lastAt time.Time       // when a call was last found hung
@@ -77,7 +78,7 @@ func (l *limiter) mustYieldLocked(c *Call) bool {
 // keepPatrollingLocked schedules the next patrol. An idle limiter has no timer.
 func (l *limiter) keepPatrollingLocked() {
 	h := &l.hangs
-	if !h.isPatrolling && !l.closed && h.started.length+h.blocked > 0 {
+	if !h.isPatrolling && !l.closed && h.started.Len()+h.blocked > 0 {
 		h.isPatrolling = true
 		time.AfterFunc(patrolEvery, l.patrol)
 	}
@@ -106,8 +107,8 @@ func (l *limiter) patrol() {
 // takeHung removes the calls that have outlived their contexts by grace from h.started. It skips a
 // call that waits for a Get, because the load of that Get is the one that hangs.
 func (h *hangs) takeHung(now time.Time, grace time.Duration) (hung []*Call) {
-	for at := h.started.first; at != nil; at = at.next {
-		c := at.call
+	for at := h.started.Front(); at != nil; at = at.Next() {
+		c := at.Value.(*Call)
 		switch {
 		case c.gets > 0 || c.Err() == nil:
 		case c.endedAt.IsZero():

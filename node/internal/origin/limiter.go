@@ -2,6 +2,7 @@ package origin
 
 import (
 	"cmp"
+	"container/list"
 	"context"
 	"errors"
 	"math"
@@ -43,63 +44,36 @@ type limiter struct {
 	strain     strain
 	hangs      hangs
 
-	// The calls that wait for a slot. Those in resuming gave up their slot for a nested Get.
-	waiting, resuming queue
+	// Lists of *waiter, oldest first. Calls in resuming gave up their slot for a nested Get.
+	waiting, resuming list.List
 
-	// The calls that have a slot and may be unwanted, and so preempted.
-	refreshes, abandoned queue
+	// Lists of each *Call that has a slot and may be unwanted, and so preempted. Newest last.
+	refreshes, abandoned list.List
 }
 
-// waiter is what the place of a call has while it waits for a slot.
+// waiter is a call's entry in a queue for slots.
 type waiter struct {
+	place
+	call  *Call
 	since time.Time
 	ready chan bool // receives true if a slot is granted, and false if the call is refused
 }
 
-// queue is a linked list of calls, oldest first. Unlike a list.List, it allocates nothing.
-type queue struct {
-	first, last *place
-	length      int
-}
-
-// place is the position of a call in a queue. The zero value is in none.
+// place is a position in a list. The zero value is in no list.
 type place struct {
-	call       *Call
-	waiter     *waiter // only in limiter.waiting and limiter.resuming
-	in         *queue
-	prev, next *place
+	in *list.List
+	at *list.Element
 }
 
-// enter moves p to the end of a queue.
-func (p *place) enter(q *queue, c *Call) {
-	p.leave()
-	p.call, p.in, p.prev = c, q, q.last
-	if q.last == nil {
-		q.first = p
-	} else {
-		q.last.next = p
-	}
-	q.last = p
-	q.length++
-}
+func (p *place) enter(l *list.List, v any) { p.leave(); p.in, p.at = l, l.PushBack(v) }
 
-// leave removes p from its queue, and reports whether it was in one.
+// leave removes p from its list, and reports whether it was in one.
 func (p *place) leave() bool {
 	if p.in == nil {
 		return false
 	}
-	if p.prev == nil {
-		p.in.first = p.next
-	} else {
-		p.prev.next = p.next
-	}
-	if p.next == nil {
-		p.in.last = p.prev
-	} else {
-		p.next.prev = p.prev
-	}
-	p.in.length--
-	p.in, p.prev, p.next = nil, nil, nil
+	p.in.Remove(p.at)
+	*p = place{}
 	return true
 }
 
@@ -159,7 +133,7 @@ func (l *limiter) awaitFirstSlotLocked(c *Call) bool {
 
 // takeFreeLocked takes a slot if one is free and no other call waits.
 func (l *limiter) takeFreeLocked() bool {
-	if l.resuming.length+l.waiting.length > 0 || l.running >= l.usableLocked() {
+	if l.resuming.Len()+l.waiting.Len() > 0 || l.running >= l.usableLocked() {
 		return false
 	}
 	l.running++
@@ -168,18 +142,17 @@ func (l *limiter) takeFreeLocked() bool {
 }
 
 // awaitSlotLocked reports whether it got a slot. It unlocks mu while c waits in the queue.
-func (l *limiter) awaitSlotLocked(ctx context.Context, q *queue, c *Call) (got bool) {
+func (l *limiter) awaitSlotLocked(ctx context.Context, queue *list.List, c *Call) (got bool) {
 	if l.takeFreeLocked() {
 		return true
 	}
-	w := &waiter{since: time.Now(), ready: make(chan bool, 1)}
-	p := &place{waiter: w}
-	p.enter(q, c)
+	w := &waiter{call: c, since: time.Now(), ready: make(chan bool, 1)}
+	w.enter(queue, w)
 	l.dispatchLocked()
-	if p.in == nil {
+	if w.in == nil {
 		return <-w.ready
 	}
-	c.waits = q == &l.waiting
+	c.waits = queue == &l.waiting
 	l.mu.Unlock()
 	select {
 	case got = <-w.ready:
@@ -187,7 +160,7 @@ func (l *limiter) awaitSlotLocked(ctx context.Context, q *queue, c *Call) (got b
 	}
 	l.mu.Lock()
 	c.waits = false
-	if p.leave() {
+	if w.leave() {
 		l.strain.lose(l.slots)
 	}
 	if got = got || len(w.ready) > 0 && <-w.ready; got && c.run.IsDropped() {
@@ -288,22 +261,23 @@ func (l *limiter) resume(ctx context.Context, c *Call) {
 
 // dispatchLocked gives the free slots to calls that wait, and refuses those that will get none.
 func (l *limiter) dispatchLocked() {
-	answer := func(p *place, got bool) {
-		p.leave()
-		p.waiter.ready <- got
+	answer := func(at *list.Element, got bool) {
+		w := at.Value.(*waiter)
+		w.leave()
+		w.ready <- got
 	}
-	for ; l.running < l.usableLocked() && l.resuming.length+l.waiting.length > 0; l.running++ {
-		next := l.waiting.first
+	for ; l.running < l.usableLocked() && l.resuming.Len()+l.waiting.Len() > 0; l.running++ {
+		next := l.waiting.Front()
 		if l.strain.isHigh() {
-			next = l.waiting.last
+			next = l.waiting.Back()
 		}
-		answer(cmp.Or(l.resuming.first, next), true)
+		answer(cmp.Or(l.resuming.Front(), next), true)
 		l.strain.admit()
 	}
-	for l.waiting.length > 1 {
-		oldest := l.waiting.first
-		isLate := l.strain.isOverload(l.slots) && time.Since(oldest.waiter.since) > shortWait
-		if !isLate && (l.waiting.length-1)/waitersPerSlot < l.slots {
+	for l.waiting.Len() > 1 {
+		oldest := l.waiting.Front()
+		isLate := l.strain.isOverload(l.slots) && time.Since(oldest.Value.(*waiter).since) > shortWait
+		if !isLate && (l.waiting.Len()-1)/waitersPerSlot < l.slots {
 			break
 		}
 		answer(oldest, false)
@@ -315,15 +289,15 @@ func (l *limiter) dispatchLocked() {
 // preemptLocked drops an unwanted call for each call that waits: first refreshes, and then the
 // loads that were abandoned last.
 func (l *limiter) preemptLocked() {
-	for l.closed || l.cancelling < l.resuming.length+l.waiting.length {
-		next := l.refreshes.last
+	for l.closed || l.cancelling < l.resuming.Len()+l.waiting.Len() {
+		next := l.refreshes.Back()
 		if next == nil && (l.closed || l.strain.mayCancel(l.slots)) {
-			next = l.abandoned.last
+			next = l.abandoned.Back()
 		}
 		if next == nil {
 			return
 		}
-		c := next.call
+		c := next.Value.(*Call)
 		c.unwanted.leave()
 		if !c.run.Drop() {
 			continue // a new caller has joined the load
