@@ -102,45 +102,38 @@ func (g *Group) get(ctx context.Context, key string, a *keystate.Answer) error {
 // answer serves a Get from the store, or else by a load or fetch, and records its metrics. It
 // writes the result to *a. If found is true, v is the verdict on the store's entry.
 func (g *Group) answer(ctx context.Context, key string, found bool, v *visibility.Verdict, a *keystate.Answer) error {
-	if err := g.checkKey(key); err != nil {
-		g.countFailure(key, err)
-		return err
-	}
-	if found && g.serveHit(ctx, key, v, a) {
-		g.meter.CountHit(a.From, key)
-		return errorIfAbsent(a)
-	}
-	started := time.Now()
-	err := g.answerMiss(ctx, started, started, key, a)
-	g.countMiss(a.From, key, time.Since(started), err)
+	missedAt, err := g.answerUncounted(ctx, time.Time{}, key, found, v, a)
+	g.countGet(a.From, key, missedAt, err)
 	return err
 }
 
 // getUncounted is like Group.get, but records no metrics. The since parameter is when the caller's
 // call began; zero means the current time. missedAt is the time of the store miss, or zero.
 func (g *Group) getUncounted(ctx context.Context, since time.Time, key string, a *keystate.Answer) (missedAt time.Time, _ error) {
+	var v visibility.Verdict
+	found := g.store.ReadChecked(key, &v)
+	return g.answerUncounted(ctx, since, key, found, &v, a)
+}
+
+func (g *Group) answerUncounted(
+	ctx context.Context, since time.Time, key string, found bool, v *visibility.Verdict, a *keystate.Answer,
+) (missedAt time.Time, err error) {
 	if err := g.checkKey(key); err != nil {
 		return time.Time{}, err
 	}
-	var v visibility.Verdict
-	if g.store.ReadChecked(key, &v) && g.serveHit(ctx, key, &v, a) {
+	if found && g.serveHit(ctx, key, v, a) {
 		return time.Time{}, errorIfAbsent(a)
 	}
 	now := time.Now()
-	return now, g.answerMiss(ctx, cmp.Or(since, now), now, key, a)
-}
-
-func (g *Group) answerMiss(ctx context.Context, since, now time.Time, key string, a *keystate.Answer) (err error) {
 	if g.snapshot.IsAwaited() {
 		*a, err = g.missDuringRestore(ctx, now, key)
 	} else {
-		err = g.miss(ctx, since, now, g.space.Hash(key), key, a)
+		err = g.miss(ctx, cmp.Or(since, now), now, g.space.Hash(key), key, a)
 	}
-	err = g.checkMiss(ctx, a, err)
-	if err != nil {
-		return err
+	if err := g.checkMiss(ctx, a, err); err != nil {
+		return now, err
 	}
-	return errorIfAbsent(a)
+	return now, errorIfAbsent(a)
 }
 
 func errorIfAbsent(a *keystate.Answer) error {

@@ -146,7 +146,7 @@ type shared struct {
 	retries *Failure    // the recent failure of the key's last load, or nil
 	joined  time.Time   // when the first other caller joined a fetch
 	done    task.Event  // the flight has ended
-	outcome Outcome     // set before done
+	outcome Result      // set before done
 	unsafe  atomic.Bool // see Run.MarkUnsafe
 	insists bool        // the load must not yield: see Run.MayYield; guarded by the shard's mu
 
@@ -309,7 +309,7 @@ func (t *Table) endLocked(s *shard, f *Flight, out *Outcome) (stored bool) {
 
 // publish passes an outcome to the flight's waiters.
 func (f *Flight) publish(out *Outcome) {
-	f.outcome = *out
+	f.outcome.Answer, f.outcome.Err = out.Answer, out.Err
 	f.done.Set()
 	f.cancel()
 }

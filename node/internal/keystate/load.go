@@ -248,7 +248,7 @@ func (c *Caller) awaitJoined(ctx context.Context, w loadWait) (Answer, error) {
 	defer w.run.leave()
 	w.outdated = c.watchForOutdated(w)
 	if caller := RunOf(ctx); caller != nil {
-		if w.joined && w.run.isBatch {
+		if w.joined && len(w.run.memory) > 1 {
 			if a, ok := c.await(ctx, w, w.ctx, w.run.mayNest.Done()); ok {
 				return a, nil
 			}
@@ -271,7 +271,7 @@ func (c *Caller) awaitJoined(ctx context.Context, w loadWait) (Answer, error) {
 		return w.outcome.Answer, w.outcome.Err
 	case ctx.Err() != nil:
 		return Answer{From: FromOrigin}, ctx.Err()
-	case task.IsClosed(w.outdated):
+	case w.outdated != nil && w.superseded.IsSet():
 		return Answer{From: FromOrigin}, errSuperseded
 	}
 	return c.Loads.table.awaitGrace(ctx, w.Flight)

@@ -40,29 +40,28 @@ type Run struct {
 	parent  *Run                   // the Run whose Loader began this Run, or nil
 	names   func() map[string]bool // returns the set of key names; nil for a single key
 
-	// The slice spare has the memory for further flights. With the three arrays, a Run of a single
-	// key takes one allocation.
-	spare     []loadFlight
-	oneSpare  [1]loadFlight
+	// The slice memory has room for all flights. With the three arrays, a Run of a single key takes
+	// one allocation.
+	memory    []loadFlight
+	oneMemory [1]loadFlight
 	oneKey    [1]Key
 	oneFlight [1]*Flight
 
-	waiters  atomic.Int64 // the callers waiting for any of its flights; negative after Drop
+	waiters  atomic.Int32 // the callers waiting for any of its flights; negative after Drop
 	kept     atomic.Bool  // keep was called
 	timedOut atomic.Bool  // callers have stopped waiting for a Loader that ignores its context
 	nests    atomic.Bool  // its Loader has waited for a Get
 	returned atomic.Bool  // its Loader has returned
 
+	isReviewed    atomic.Bool // a goroutine will review the Run until it ends
 	restarted     atomic.Bool // see Loads.Restart
 	dropsUnwanted atomic.Bool // see DropWhenUnwanted
 
-	review     atomic.Pointer[Review]     // nil until the Loader sets one
-	remote     atomic.Pointer[[]string]   // see SetRemote
-	isReviewed atomic.Bool                // a goroutine will review the Run until it ends
-	reviews    atomic.Pointer[time.Timer] // starts that goroutine
+	review  atomic.Pointer[Review]     // nil until the Loader sets one
+	remote  atomic.Pointer[[]string]   // see SetRemote
+	reviews atomic.Pointer[time.Timer] // starts the goroutine that reviews it
 
 	mayNest task.Event // nests is set, or another member was asked to run its Loader
-	isBatch bool       // it was begun for more than one key
 
 	mu       sync.Mutex // guards following
 	listener Listener
@@ -130,10 +129,10 @@ func (r *Run) Hint() uint8 {
 // newRun returns a Run for up to so many keys, which ends at deadline. If Config.MaxTime exceeds
 // the timeout, the Run has an idleTimeout instead, and ends after MaxTime at the latest.
 func (ls *Loads) newRun(caller context.Context, w work, keys int, now, deadline time.Time) *Run {
-	r := &Run{caller: caller, work: w, began: now, loads: ls, parent: RunOf(caller), isBatch: keys > 1}
-	r.spare, r.keys, r.flights = r.oneSpare[:], r.oneKey[:0], r.oneFlight[:0]
-	if r.isBatch {
-		r.spare, r.keys, r.flights = make([]loadFlight, keys), make([]Key, 0, keys), make([]*Flight, 0, keys)
+	r := &Run{caller: caller, work: w, began: now, loads: ls, parent: RunOf(caller)}
+	r.memory, r.keys, r.flights = r.oneMemory[:], r.oneKey[:0], r.oneFlight[:0]
+	if keys > 1 {
+		r.memory, r.keys, r.flights = make([]loadFlight, keys), make([]Key, 0, keys), make([]*Flight, 0, keys)
 	}
 	r.life.deadline = deadline
 	if timeout := ls.table.Timeout(); ls.table.cfg.MaxTime > timeout {
@@ -145,7 +144,7 @@ func (ls *Loads) newRun(caller context.Context, w work, keys int, now, deadline 
 
 // addFlight adds a key to a Run that has not begun, and returns its flight.
 func (r *Run) addFlight(k Key) *Flight {
-	memory := &r.spare[len(r.flights)]
+	memory := &r.memory[len(r.flights)]
 	f := &memory.flight
 	f.kind, f.hash, f.key = load, k.Hash, k.Name
 	f.shared = &memory.shared

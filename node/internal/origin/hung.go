@@ -100,7 +100,7 @@ func (l *limiter) patrol() {
 	l.keepPatrollingLocked()
 	l.mu.Unlock()
 	for _, c := range hung {
-		l.onHung(c)
+		c.origin.noteHung(c)
 	}
 }
 

@@ -35,7 +35,6 @@ type limiter struct {
 	slots    int
 	expiry   *expiry.Policy
 	refusals *meter.Refusals
-	onHung   func(*Call) // called without mu
 
 	mu         sync.Mutex // guards following, and the state of each Call
 	running    int        // calls that have a slot

@@ -106,7 +106,6 @@ type Origin struct {
 func New(cfg Config) *Origin {
 	turns := make(chan struct{}, min(cfg.MaxLoads, math.MaxInt32/turnsPerSlot)*turnsPerSlot)
 	o := &Origin{limiter: limiter{slots: cfg.MaxLoads, expiry: cfg.Expiry, refusals: cfg.Refusals}, cfg: cfg, turns: turns}
-	o.onHung = o.noteHung
 	o.health = health{cfg: &o.cfg, slots: &o.limiter}
 	o.outcomes.cfg = &o.cfg
 	return o

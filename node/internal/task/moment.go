@@ -22,17 +22,6 @@ func (m *Moment) Time() time.Time {
 // IsWithin reports whether Note was called less than d ago.
 func (m *Moment) IsWithin(d time.Duration) bool { return time.Since(m.Time()) < d }
 
-// IsClosed reports whether c is closed, without blocking. Nothing may be sent on c. It is false for
-// a nil channel.
-func IsClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
-}
-
 // Event happens at most once. Unlike a channel that is closed, it allocates nothing unless somebody
 // waits for it. The zero value has not happened. Its methods may be called concurrently.
 type Event struct{ c atomic.Pointer[chan struct{}] }
