@@ -70,12 +70,12 @@ type Options struct {
 	// LoadsHere keeps the group's loads from being delegated to other members.
 	LoadsHere bool
 
-	// Inline runs a load on the goroutine of its Get, if the context of that Get cannot end. The Get
-	// then returns only with the Loader: not at LoadTimeout or Close, nor with a stale value. A
+	// Inline runs a load on the goroutine of its Get, if the context of that Get cannot end. The
+	// Get then returns only with the Loader: not at LoadTimeout or Close, nor with a stale value. A
 	// runtime.Goexit in the Loader ends the caller's goroutine.
 	Inline bool
 
-	// DropAfter, unless it is 0, cancels a load that has run for so long once no caller waits for it.
+	// DropAfter, unless it is 0, cancels a load that has run for so long once nobody waits for it.
 	DropAfter time.Duration
 
 	// OwnWrites is for a group that only its package writes, with values that cannot become stale.
