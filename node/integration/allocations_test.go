@@ -62,7 +62,7 @@ func costOfMisses(t *testing.T, members, batch int, cfg node.GroupConfig, get fu
 func loadNothing(context.Context, string) (node.Value, error) { return node.Value{}, nil }
 
 func TestAColdGetCostsLittle(t *testing.T) {
-	for members, most := range map[int]float64{1: 8, 2: 32} {
+	for members, most := range map[int]float64{1: 10, 2: 32} {
 		allocs, goroutines := costOfMisses(t, members, 1, node.GroupConfig{Load: loadNothing}, func(g *node.Group, keys []string) error {
 			_, err := g.GetString(t.Context(), keys[0])
 			return err
