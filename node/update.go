@@ -116,7 +116,8 @@ type KeyUpdate struct {
 
 // UpdateMany applies a batch of updates, and returns when all have finished. It is faster than
 // calling [Group.Update] from one goroutine per key. It is not a transaction: each update succeeds
-// or fails independently, and updates of the same key are applied in any order.
+// or fails independently, and updates of the same key are applied in any order. The updates for one
+// owner share a request. If ctx ends while one of them waits, the outcome of all may be unknown.
 func (g *Group) UpdateMany(ctx context.Context, updates []KeyUpdate) {
 	writes := make([]order.One, 0, len(updates))
 	valid := make([]*KeyUpdate, 0, len(updates)) // one for each write

@@ -33,14 +33,16 @@ const Outdate Op = 25
 const (
 	Set    Op = 16 // Put without flags
 	Remove Op = 17 // Delete that succeeds for a missing key too
+	Batch  Op = 26 // the Data have writes of other keys: see Write.AppendTo
 
 	// These codes are not writes, but share the Op field on the wire. No release sends 19.
-	opHold         Op = 18
-	opClock        Op = 20
-	opQuestion     Op = 21
-	opLease        Op = 22
-	opHandoffBatch Op = 23
-	opLoad         Op = 24
+	opHold             Op = 18
+	opClock            Op = 20
+	opQuestion         Op = 21
+	opLease            Op = 22
+	opHandoffBatch     Op = 23
+	opLoad             Op = 24
+	opPropagationBatch Op = 27
 )
 
 // IsUpdate reports whether op is an update operation, from Put to Delete.
@@ -60,6 +62,9 @@ func (op Op) Stores() bool { return op.ReplacesData() || op == Append || op == P
 
 // Removes reports whether op leaves the key without a value.
 func (op Op) Removes() bool { return op == Remove || op == Delete }
+
+// HasShortReply reports whether the reply to op never has a long value, so that it fits in a Batch.
+func (op Op) HasShortReply() bool { return op.ReplacesData() || op.Removes() || op.Counts() }
 
 // Change is what a write does to a key. For the fields, see Update in package node.
 type Change struct {

@@ -219,7 +219,9 @@ func handoffCases() []requestCase {
 		kind: message.KindHandoff, read: stale,
 	}, {
 		name: "batch of Handoffs",
-		send: func(ctx context.Context, to *member) { _, _ = message.SendHandoffBatch(ctx, to.peer, "g", 9, data, 24) },
+		send: func(ctx context.Context, to *member) {
+			_, _ = message.Entries{View: 9, Expires: 24, Data: data}.HandOff(ctx, to.peer, "g")
+		},
 		wire: transport.Request{Op: transport.Order, Group: "g", View: 9, Change: &transport.Change{Op: 23, Data: data, Expires: 24}},
 		kind: message.KindHandoffBatch, read: data,
 	}}

@@ -77,12 +77,12 @@ func TestHandoffReturnsTheCodeOfItsReply(t *testing.T) {
 func TestHandoffBatchHasNoCodesIfItIsRefused(t *testing.T) {
 	overBoth(t, func(t *testing.T, m *member) {
 		m.replyWith(transport.Response{Value: []byte{0, 4}})
-		codes, err := message.SendHandoffBatch(t.Context(), m.peer, "g", 1, data, 0)
+		codes, err := message.Entries{View: 1, Data: data}.HandOff(t.Context(), m.peer, "g")
 		wantEqual(t, "error", err, nil)
 		wantEqual(t, "codes", codes, []byte{0, 4})
 
 		m.replyWith(transport.Response{Code: transport.Unsupported, Value: []byte{0, 4}})
-		codes, err = message.SendHandoffBatch(t.Context(), m.peer, "g", 1, data, 0)
+		codes, err = message.Entries{View: 1, Data: data}.HandOff(t.Context(), m.peer, "g")
 		wantEqual(t, "error after a refusal", err, errors.New("unsupported: "))
 		wantEqual(t, "codes after a refusal", codes, []byte(nil))
 	})

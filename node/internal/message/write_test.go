@@ -130,27 +130,6 @@ func TestWriteSaysThatItWasNotSent(t *testing.T) {
 	})
 }
 
-func TestBatchedWritesGetOwnReplies(t *testing.T) {
-	overBoth(t, func(t *testing.T, m *member) {
-		m.answerWith(func(r *transport.Request) transport.Response {
-			return transport.Response{Value: []byte(r.Key), Version: r.Change.ID, Clock: 7}
-		})
-		if _, err := message.AskClock(t.Context(), m.peer, "g"); err != nil { // opens the connection
-			t.Fatal(err)
-		}
-		calls := []message.WriteCall{{Write: &message.Write{Key: "k", ID: 1}}, {Write: &message.Write{Key: "l", ID: 2}}}
-		message.SendWrites(t.Context(), m.peer, "g", calls)
-		for _, call := range calls {
-			want := message.WriteCall{Write: call.Write, Sent: !m.plain}
-			if want.Sent {
-				want.Reply.Item = message.Item{Data: []byte(call.Write.Key), Version: call.Write.ID}
-				want.Reply.Clock = 7
-			}
-			wantEqual(t, call.Write.Key, call, want)
-		}
-	})
-}
-
 // owner is a Link that applies each Write at once.
 type owner struct {
 	message.Link

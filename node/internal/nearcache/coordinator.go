@@ -44,6 +44,7 @@ type Coordinator struct {
 
 	emptying                atomic.Bool   // the full directory is being emptied by RevokeAll
 	emptiedAtCost           atomic.Uint64 // Float64bits of Cache.ByteCost at the last emptying
+	gathering               atomic.Int32  // the calls of Gather that have not ended
 	revocations, leaseWaits atomic.Uint64
 
 	loans  atomic.Pointer[loans]

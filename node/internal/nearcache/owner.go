@@ -134,7 +134,7 @@ func (c *Coordinator) RevokeAll() (wait func()) {
 const (
 	// maxOpenBytes limits the size of a borrower's unacknowledged revocations. Above the limit, all
 	// of the borrower's copies are revoked instead.
-	maxOpenBytes = 128 << 10
+	maxOpenBytes = 256 << 10
 
 	// barredLeases is the number of lease durations for which a slow borrower is refused copies and
 	// renewals. So a slow member delays writes once, and not again for each key.

@@ -213,8 +213,28 @@ func (b *remoteBorrower) revoke(c *Coordinator, key string, all bool, next repla
 	}
 	b.group = c.cfg.Name
 	t = ticket{borrower: b, number: b.issued, until: b.until}
-	b.unlockAndPost(b.node.now())
+	if c.gathering.Load() > 0 { // under b.mu, so that the end of Gather finds the revocation
+		b.mu.Unlock()
+	} else {
+		b.unlockAndPost(b.node.now())
+	}
 	return t, revoked
+}
+
+// Gather holds back the group's revocations until send is called, so that those for one borrower
+// share a request. The caller must not block in between.
+func (c *Coordinator) Gather() (send func()) {
+	c.gathering.Add(1)
+	return func() {
+		c.gathering.Add(-1)
+		now := c.node.now()
+		for _, b := range c.node.members.Load().bySlot {
+			if b != nil {
+				b.mu.Lock()
+				b.unlockAndPost(now)
+			}
+		}
+	}
 }
 
 // watch returns the remaining time of the ticket's lease, and whether the borrower has acknowledged

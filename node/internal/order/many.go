@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/message"
+	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 )
 
 // One is one write of WriteAll, and its outcome.
@@ -13,42 +14,67 @@ type One struct {
 	Key    string
 	Change message.Change
 	Result message.Result
+
+	hash uint64
 }
 
 // manyWrites is one call of WriteAll.
 type manyWrites struct {
 	sequencer *Sequencer
-	all       []*One
-	writes    []write // writes[i] is the state of all[i]
+	started   time.Time
+	patience  time.Duration
 	running   sync.WaitGroup
 }
 
-// batch is the writes of a WriteAll whose first requests go to one owner together.
+// batch is the writes of a WriteAll whose first attempts go to one owner together.
 type batch struct {
-	owner   Member
-	offset  uint64 // of the owner's clock; see ownerState.offset
-	indices []int
+	owner  Member
+	writes []*One
+	bytes  int // about the size of the request
 }
 
-// WriteAll is Write for many keys at a time. The writes are independent, and none waits for another
-// one. Only their first requests are sent together, by one goroutine for each owner.
+// usualRecordBytes is the size of a write in a request, without its key and its data. A batch whose
+// records are longer may need a large frame.
+const usualRecordBytes = 24
+
+// WriteAll is Write for many keys at a time. Their first attempts take one request for each owner,
+// or more if they are large. Each write succeeds or fails on its own, but an owner replies only
+// when all writes of a request have ended. A write that must be retried continues alone.
 func (s *Sequencer) WriteAll(ctx context.Context, all []*One, now time.Time, patience time.Duration) {
-	m := manyWrites{sequencer: s, all: all, writes: make([]write, len(all))}
+	m := &manyWrites{sequencer: s, started: now, patience: patience}
+	unwritable := s.cfg.Cluster.AwaitWritable(ctx)
 	batches := make(map[string]*batch)
-	var alone []int
-	for i, one := range all {
-		m.writes[i] = s.newWrite(one.Key, &one.Change, now, patience)
-		if b := s.batchFor(batches, m.writes[i].hash); b != nil {
-			b.indices = append(b.indices, i)
-		} else {
-			alone = append(alone, i)
+	for _, one := range all {
+		one.hash = s.cfg.Store.Hash(one.Key)
+		owner, err := s.cfg.Cluster.Owner(one.hash)
+		size := usualRecordBytes + len(one.Key) + len(one.Change.Data)
+		if unwritable != nil {
+			one.Result.Err = unwritable
+			continue
+		}
+		if err != nil || (!owner.isSelf() && !one.Change.Op.HasShortReply()) {
+			m.spawn(func() { m.writeAlone(ctx, one) })
+			continue
+		}
+		b := batches[owner.Name]
+		if b == nil || b.bytes+size > message.MaxBatchBytes {
+			if full := b; full != nil {
+				m.spawn(func() { m.write(ctx, full) })
+			}
+			b = &batch{owner: owner}
+			batches[owner.Name] = b
+		}
+		b.writes = append(b.writes, one)
+		b.bytes += size
+	}
+	for name, b := range batches {
+		if name != "" && len(batches) > 1 {
+			m.spawn(func() { m.write(ctx, b) })
+			delete(batches, name)
 		}
 	}
-	for _, b := range batches {
-		m.spawn(func() { m.sendBatch(ctx, b) })
-	}
-	for _, i := range alone {
-		m.spawn(func() { m.sendAlone(ctx, i) })
+	for _, last := range batches { // this member's own, if there is one
+		m.write(ctx, last)
 	}
 	m.running.Wait()
 }
@@ -64,55 +90,67 @@ func (m *manyWrites) spawn(f func()) {
 	}
 }
 
-// batchFor returns the batch for the owner of the keys with hash. It returns nil unless the owner
-// is another member whose clock offset is already known.
-func (s *Sequencer) batchFor(batches map[string]*batch, hash uint64) *batch {
-	owner, err := s.cfg.Cluster.Owner(hash)
-	if err != nil || owner.isSelf() || !s.cfg.Store.Authority.IsInCluster() {
-		return nil
-	}
-	b := batches[owner.Name]
-	if b == nil {
-		b = &batch{owner: owner, offset: s.cfg.Node.owners.get(owner).offset}
-		batches[owner.Name] = b
-	}
-	if b.offset == 0 || b.owner.Boot != owner.Boot {
-		return nil
-	}
-	return b
+func (m *manyWrites) writeAlone(ctx context.Context, one *One) {
+	now := time.Now()
+	one.Result = m.sequencer.Write(ctx, one.Key, &one.Change, now, m.patience-now.Sub(m.started))
 }
 
-func (m *manyWrites) sendAlone(ctx context.Context, i int) {
-	w := &m.writes[i]
-	w.now = time.Now()
-	owner, result := w.attempt(ctx)
-	m.all[i].Result = w.retry(ctx, owner, result)
+// write completes the writes of a batch, or passes them to goroutines that retry them.
+func (m *manyWrites) write(ctx context.Context, b *batch) {
+	switch {
+	case len(b.writes) == 1: // its owner needs no goroutine for that
+		m.writeAlone(ctx, b.writes[0])
+		return
+	case b.owner.isSelf():
+		m.sequencer.orderAll(ctx, time.Time{}, func(jobs *batchJobs) {
+			for _, one := range b.writes {
+				jobs.start(one, nearcache.Request{})
+			}
+		})
+	default:
+		m.send(ctx, b)
+	}
+	for _, one := range b.writes {
+		if temporaryRefusal(one.Result.Err) != nil {
+			m.spawn(func() {
+				w := m.sequencer.newWrite(one.Key, &one.Change, m.started, m.patience)
+				one.Result = w.retry(ctx, b.owner, one.Result)
+			})
+		}
+	}
 }
 
-// sendBatch sends the first request of each write in b. A write whose request fails or is not sent
-// continues on its own goroutine.
-func (m *manyWrites) sendBatch(ctx context.Context, b *batch) {
-	if len(b.indices) == 0 {
+// send makes one attempt at the writes of a batch. It is a write of its own, which expires, is
+// retransmitted and is deduplicated like any other.
+func (m *manyWrites) send(ctx context.Context, b *batch) {
+	s := m.sequencer
+	w := s.newWrite("", &message.Change{Op: message.Batch}, m.started, m.patience)
+	defer w.waited.End()
+	offset, err := w.clockOffset(ctx, &b.owner)
+	if err != nil {
+		for _, one := range b.writes {
+			one.Result.Err = err
+		}
+		w.blame(&b.owner, &message.Result{Err: err})
 		return
 	}
-	attempts := make([]attempt, len(b.indices))
-	calls := make([]message.WriteCall, len(b.indices))
-	for n, i := range b.indices {
-		m.writes[i].begin(ctx, &attempts[n], &b.owner, b.offset)
-		calls[n].Write = &attempts[n].request
+	w.now = time.Now()
+	w.change.Data = make([]byte, 0, b.bytes)
+	reborrows := make([]nearcache.Reborrow, len(b.writes))
+	var record message.Write
+	for i, one := range b.writes {
+		record.Key, record.Change = one.Key, one.Change
+		record.Borrow, reborrows[i] = s.returnCopy(&b.owner, one.hash, &record, w.now)
+		w.change.Data = record.AppendTo(w.change.Data)
 	}
-	message.SendWrites(ctx, b.owner.Link, m.sequencer.cfg.Name, calls)
-	for n, i := range b.indices {
-		w, a, call := &m.writes[i], &attempts[n], &calls[n]
-		finish := func() { m.all[i].Result = w.retry(ctx, b.owner, w.finish(ctx, a, &call.Reply, call.Err)) }
-		switch {
-		case !call.Sent:
-			w.abandon(a)
-			m.spawn(func() { m.sendAlone(ctx, i) })
-		case call.Err == nil && call.Reply.Err == nil:
-			finish() // does not block
-		default:
-			m.spawn(finish)
-		}
+	a := w.newAttempt(ctx, &b.owner, offset)
+	a.request.From = record.From
+	var replies message.WriteReply
+	w.send(ctx, &a, &replies)
+	w.blame(&b.owner, &replies.Result)
+	for i, one := range b.writes {
+		reply := replies.CutReply(&one.Change)
+		s.finish(one.hash, one.Key, reborrows[i], &reply)
+		one.Result = reply.Result
 	}
 }

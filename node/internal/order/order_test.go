@@ -72,12 +72,14 @@ func newMember(t *testing.T, name string, configure ...func(*order.Config)) *mem
 	clock := new(hlc.Clock)
 	m.store = order.Store{
 		Cache: cache, KeyState: new(keystate.Table), Clock: clock, Expiry: &expiry.Policy{Clock: clock}, Sizes: new(meter.Sizes), MaxValueBytes: 4 << 20,
-		Authority: new(authority.Node), Record: func(string, uint64, bool) {},
+		MaxKeyBytes: 250, Authority: new(authority.Node), Record: func(string, uint64, bool) {},
 	}
 	m.store.Expiry.SetTimes(expiry.Times{})
 	m.store.KeyState.Init(keystate.Config{Context: t.Context(), Tasks: new(task.Scope), Authority: m.store.Authority, Clock: m.store.Clock, Cache: cache, Hash: hash})
 	t.Cleanup(node.Close)
-	loans := new(nearcache.Node).NewCoordinator(nearcache.CoordinatorConfig{KeyState: m.store.KeyState})
+	near := new(nearcache.Node)
+	near.Init(nearcache.Config{})
+	loans := near.NewCoordinator(nearcache.CoordinatorConfig{KeyState: m.store.KeyState})
 	cfg := order.Config{
 		Name: "users", Context: t.Context(), Tasks: new(task.Scope), Node: node, Store: &m.store, Cluster: m,
 		Find: func(ctx context.Context, _ uint64, key string) (message.Item, bool, error) {
@@ -93,6 +95,7 @@ func newMember(t *testing.T, name string, configure ...func(*order.Config)) *mem
 		},
 		Propagate: m.tellOthers, MustPropagate: func(uint64) bool { return m.mustTell == nil || m.mustTell() },
 		Post:   func(uint64, message.Propagation, func(bool)) bool { return false },
+		Gather: func() func() { return func() {} },
 		Copies: m, Near: loans, Wrote: func(uint64, string, bool) {},
 	}
 	for _, change := range configure {
@@ -142,8 +145,6 @@ func (l linkTo) DoInto(ctx context.Context, r *transport.Request, resp *transpor
 	*resp, err = l.carry(ctx, &sent, func() transport.Response { return l.owner.serve(&sent) })
 	return err
 }
-
-func (linkTo) DoAll(context.Context, []transport.Call) {}
 
 func (m *member) ReturnCopy(nearcache.Writing) (message.Borrow, nearcache.Reborrow) {
 	m.set(func() { m.borrows++ })

@@ -34,6 +34,7 @@ type Store struct {
 	Record func(key string, version uint64, isPrefix bool)
 
 	Refusals      *meter.Refusals
+	MaxKeyBytes   int
 	MaxValueBytes int
 	MaxBytesName  string // the name of the Cache's size setting, for error messages
 }

@@ -132,20 +132,6 @@ func (l *Link) resend(ctx context.Context, failed *Link, r *transport.Request, r
 	return l.send(ctx, via, &again, resp)
 }
 
-// ExchangeAll is transport.Client.ExchangeAll. It leaves out all calls if the link is relayed.
-func (l *Link) ExchangeAll(ctx context.Context, calls []transport.Call) {
-	if l.via.Load() != nil {
-		return
-	}
-	l.direct.ExchangeAll(ctx, calls)
-	for i := range calls {
-		if calls[i].Err != nil {
-			l.noteFailure(ctx, calls[i].Err)
-			return
-		}
-	}
-}
-
 // Post is transport.Client.Post. It returns false if the link is relayed. receive must call
 // Suspect after an error.
 func (l *Link) Post(r *transport.Request, receive func(transport.Response, error)) bool {

@@ -45,7 +45,7 @@ const (
 	UpdateOp_ORDER_CLOCK    UpdateOp = 20 // asks for nothing but the clock in the reply
 	UpdateOp_ORDER_QUESTION UpdateOp = 21 // data and the value in the reply are messages of the service that group names
 	UpdateOp_ORDER_LEND     UpdateOp = 22 // data and the value in the reply are messages of lend.proto
-	UpdateOp_ORDER_BATCH    UpdateOp = 23 // data is a Batch of handoff.proto
+	UpdateOp_ORDER_BATCH    UpdateOp = 23 // data and the value in the reply are described in node/internal/message/batch.go
 	UpdateOp_ORDER_LOAD     UpdateOp = 24 // data and the value in the reply are described in node/internal/message/load.go
 )
 

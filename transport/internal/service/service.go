@@ -31,7 +31,6 @@ type Service struct {
 	Cached   wire.CachedHandler     // nil if the Handler is not one
 	Many     wire.CachedManyHandler // nil if the Handler is not one
 	Orders   wire.OrderHandler      // nil if the Handler is not one
-	Sets     wire.SetHandler        // nil if the Handler is not one
 	Storing  wire.StoringHandler    // nil if the Handler is not one
 	sized    wire.SizedHandler      // nil if the Handler is not one
 	Context  func(*http.Request) context.Context
@@ -51,7 +50,6 @@ func New(h wire.Handler, v *auth.Verifier, requestContext func(*http.Request) co
 	s.Cached, _ = h.(wire.CachedHandler)
 	s.Many, _ = h.(wire.CachedManyHandler)
 	s.Orders, _ = h.(wire.OrderHandler)
-	s.Sets, _ = h.(wire.SetHandler)
 	s.Storing, _ = h.(wire.StoringHandler)
 	s.crowded, s.tooLarge = OncePerSecond(logger), OncePerSecond(logger)
 	s.sized, _ = h.(wire.SizedHandler)

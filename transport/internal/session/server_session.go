@@ -187,9 +187,6 @@ func (s *serverSession) handleFrame(f wire.Frame) bool {
 	return true
 }
 
-// maxInlineSet is the longest value that a wire.SetHandler is offered.
-const maxInlineSet = 64
-
 // handleRequest answers a request at once if it can. Otherwise it starts a goroutine for it.
 func (s *serverSession) handleRequest(in *wire.RequestFrame) bool {
 	if refused := s.checkAccess(in); refused != nil {
@@ -209,12 +206,6 @@ func (s *serverSession) handleRequest(in *wire.RequestFrame) bool {
 		return true
 	}
 	r := in.ToRequest(s.receivedAt, s.internGroup(in.Group), string(in.Key))
-	if s.server.Sets != nil && in.Op == wire.Set && in.Peer && len(in.Value) <= maxInlineSet {
-		r.Value = in.Value
-		if resp, ok := s.server.Sets.ServeSet(r); ok {
-			return s.reply(in.ID, in.Peer, &resp)
-		}
-	}
 	if in.Op == wire.Set || in.Op.HasChange() {
 		r.Value = append([]byte{}, in.Value...)
 	}

@@ -50,8 +50,8 @@
 //   - ORDER_LOAD for the group %00load asks a member to call its loader for one whose origin fails.
 //     The field data and the reply's value are described in node/internal/message/load.go. With the
 //     field recall, it asks for the values of a load lease: see Copies.
-//   - ORDER_BATCH hands off or replicates many entries. The field data is a handoff Batch of up to
-//     256 KiB.
+//   - ORDER_BATCH hands off or replicates many entries, in up to 256 KiB. The op 26 carries many
+//     writes to their owner, and 27 to their replica. See node/internal/message/batch.go.
 //
 // The field expires is the owner's last clock, plus the time since that reply, plus how long the
 // request is valid, which is at most an hour. The field repeated is set if the id may have been

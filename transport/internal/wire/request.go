@@ -254,16 +254,6 @@ func (r *Request) NotSent(err error) error {
 	return notSentError{err}
 }
 
-// Call is one of several requests that are sent together, and its outcome.
-type Call struct {
-	Request Request
-
-	// Sent is false if the request was left out. Then send it by itself.
-	Sent     bool
-	Response Response
-	Err      error
-}
-
 // notSentError wraps ErrNotSent and a cause. It has the text of the cause.
 type notSentError struct{ error }
 

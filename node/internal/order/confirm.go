@@ -8,13 +8,16 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 )
 
+// The owner posts a write to the replica as soon as it is stored, and waits for the reply without a
+// goroutine. Whatever is unusual continues with stepPropagate, which repeats the write.
+//
 // In a group with a Generator, a Remove stores a new value. Its readers compare it with what other
 // members have seen, so all should get it at the same moment. The owner therefore sends it to the
-// borrowers and to the replica as soon as it is stored, and waits for all of them together, without
-// a goroutine. Whatever is unusual continues with stepPropagate, which repeats the write.
+// borrowers too, and waits for them together with the replica.
 
-// postPatience is how long a job waits for the replica before it continues with stepPropagate.
-const postPatience = 100 * time.Millisecond
+// postPatience is how long a job waits for the replica before it continues with stepPropagate. That
+// sends the write again, so the time must exceed the round trip to a distant region.
+const postPatience = 250 * time.Millisecond
 
 // The values of job.replica, which are the results of Config.Post.
 const (
@@ -32,12 +35,11 @@ func (j *job) replaceRemove() {
 	}
 	if _, held := cfg.Store.Cache.Peek(j.Key); held {
 		j.change = message.Change{Op: message.Set, Data: cfg.Generator.Next(), TTL: cfg.Store.Expiry.TTLOrDefault(0)}
-		j.isGenerated = true
 		j.KeepsBorrowers = j.change.TTL == 0 && nearcache.MayReplace()
 	}
 }
 
-// announce begins to send a generated value that was just stored, and chooses the next step.
+// announce begins to send a write that was just applied, and chooses the next step.
 func (j *job) announce() {
 	cfg := &j.sequencer.cfg
 	j.step = stepConfirm
@@ -81,11 +83,13 @@ func (j *job) confirm() bool {
 
 func (j *job) awaitOthers() keystate.Progress {
 	cfg := &j.sequencer.cfg
-	switch state, left := j.replica.Load(), time.Until(j.postedUntil); {
-	case state == replicaIsCurrent:
+	switch j.replica.Load() {
+	case replicaIsCurrent:
 		return cfg.Near.Replaced(&j.Write)
-	case state == replicaIsAwaited && left > 0:
-		return cfg.Store.KeyState.Writes.Sleep(&j.Write.Write, left)
+	case replicaIsAwaited:
+		if left := time.Until(j.postedUntil); left > 0 {
+			return cfg.Store.KeyState.Writes.Sleep(&j.Write.Write, left)
+		}
 	}
 	return keystate.Expired
 }
