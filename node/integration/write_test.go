@@ -359,3 +359,33 @@ func TestSetThatDoesNotFitIsAnError(t *testing.T) {
 		t.Errorf("got %v, want ErrTooLarge", err)
 	}
 }
+
+// Concurrent Sets wait for the connections to the replica, and would each hold a second copy.
+func TestSetSendsTheCallersValueToTheReplica(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes, stoppers := s.startStoppable(2)
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Replicas: 2})
+		key, value := ownedInOrder(nodes, "scores"), node.Value{Data: make([]byte, 1<<20)}
+		mustSet(t, groups[0], key, "opens the connection")
+		stoppers[1].stop()
+		var before, after runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&before)
+		var all sync.WaitGroup
+		for range 50 {
+			all.Go(func() {
+				if err := groups[0].Set(t.Context(), key, value); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		settle()
+		runtime.GC()
+		runtime.ReadMemStats(&after)
+		stoppers[1].resume()
+		all.Wait()
+		if grown := int64(after.HeapAlloc-before.HeapAlloc) >> 20; grown > 25 {
+			t.Errorf("50 waiting Sets of 1 MiB take %d MiB", grown)
+		}
+	})
+}

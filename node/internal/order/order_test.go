@@ -35,11 +35,11 @@ type member struct {
 	mustTell func() bool // nil: always
 	lend     func()      // is called for each reply to a write that has succeeded; may be nil
 
-	mu     sync.Mutex                        // guards following
-	owner  *member                           // of all keys
-	link   link                              // to the owner
-	refuse error                             // what Begin returns
-	tell   func(applied message.Propagation) // may be nil
+	mu     sync.Mutex                                       // guards following
+	owner  *member                                          // of all keys
+	link   link                                             // to the owner
+	refuse error                                            // what Begin returns
+	tell   func(context.Context, message.Propagation) error // may be nil
 	told   []message.Propagation
 
 	borrows int // how many attempts have not ended
@@ -207,10 +207,10 @@ func (m *member) write(ctx context.Context, key string, c *message.Change) (mess
 
 func (m *member) AwaitWritable(context.Context) error { return nil }
 
-func (m *member) tellOthers(_ context.Context, _ uint64, applied message.Propagation) error {
-	var tell func(message.Propagation)
+func (m *member) tellOthers(ctx context.Context, _ uint64, applied message.Propagation) error {
+	var tell func(context.Context, message.Propagation) error
 	if m.set(func() { m.told, tell = append(m.told, applied), m.tell }); tell != nil {
-		tell(applied)
+		return tell(ctx, applied)
 	}
 	return nil
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/message"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -20,7 +21,7 @@ func TestOwnerSerializesWritesButNotTheirPropagation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const writes = 100
 		writer, owner := pair(t)
-		owner.tell = func(message.Propagation) { time.Sleep(time.Second) }
+		owner.tell = func(context.Context, message.Propagation) error { time.Sleep(time.Second); return nil }
 		var returned sync.Map
 		var all sync.WaitGroup
 		began := time.Now()
@@ -99,7 +100,12 @@ func TestOwnerPropagatesDeleteOfMissingKey(t *testing.T) {
 func TestOwnerPropagatesWriteAfterCallerCancels(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		owner, told := newMember(t, "owner"), make(chan string)
-		owner.tell = func(r message.Propagation) { time.Sleep(time.Second); told <- string(r.Data) }
+		owner.tell = func(ctx context.Context, r message.Propagation) error {
+			if task.Sleep(ctx, time.Second) {
+				told <- string(r.Data)
+			}
+			return ctx.Err()
+		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
 		c := set("value")
@@ -301,10 +307,11 @@ func TestOwnerEndsOnlyTheResumedWriteThatPanics(t *testing.T) {
 				}
 				return value != "panics in its reply" // so that the replies keep their order
 			}
-			owner.tell = func(r message.Propagation) {
+			owner.tell = func(_ context.Context, r message.Propagation) error {
 				if string(r.Data) == "panics when it is told" {
 					panic("a bug")
 				}
+				return nil
 			}
 			var panicked atomic.Bool
 			owner.lend = func() {

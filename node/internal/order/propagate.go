@@ -5,6 +5,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/p2pcache/p2pcache/node/internal/authority"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/message"
 )
@@ -13,48 +14,55 @@ import (
 // does not apply, because stopping early would leave some members with the old value.
 const PropagationTimeout = 2 * time.Minute
 
-// propagateWithin runs stepPropagate. For a local caller's write, it returns as soon as ctx ends,
+// propagate runs stepPropagate, and ends the job. It then waits for the leases of the excluded
+// members that may have an older value. For a local caller's write, it returns as soon as ctx ends,
 // and the propagation continues in the background.
-func (j *job) propagateWithin(ctx context.Context) (message.Item, error) {
-	item := j.item
+func (j *job) propagate(ctx context.Context) error {
+	cfg, running := &j.sequencer.cfg, j.running
 	if j.remote { // wait for the final result, which is stored for duplicate requests
-		return j.propagate(item)
+		ctx = context.Background()
 	}
-	own := item
-	own.Data = bytes.Clone(item.Data) // the caller may reuse its data once its call returns
-	done := make(chan message.Result, 1)
-	run := func() {
-		sent, err := j.propagate(own)
-		done <- message.Result{Item: sent, Err: err}
+	within, cancel := context.WithTimeout(cfg.Context, PropagationTimeout)
+	defer cancel()
+	stop := context.AfterFunc(ctx, cancel)
+	defer stop()
+	err := j.send(within, running.ID(), &j.item)
+	if err != nil && ctx.Err() != nil {
+		j.sendInBackground()
 	}
-	if !j.sequencer.cfg.Tasks.Go(run) {
-		run()
+	j.end()
+	if err == nil && !running.AwaitComplete(within, j.Hash) {
+		err = message.NoQuorum(cfg.Store.Authority.Err())
 	}
-	select {
-	case result := <-done:
-		item.Version = result.Version
-		return item, result.Err
-	case <-ctx.Done():
-		return item, &message.UnreachableError{Err: ctx.Err()}
+	if err != nil && ctx.Err() != nil {
+		return &message.UnreachableError{Err: ctx.Err()}
 	}
+	return err
 }
 
-// propagate sends a locally applied write to the members that need it, and ends the job. It then
-// waits for the leases of the excluded members that may have an older value.
-func (j *job) propagate(item message.Item) (message.Item, error) {
-	defer j.end()
-	cfg, running := &j.sequencer.cfg, j.running
-	ctx, cancel := context.WithTimeout(cfg.Context, PropagationTimeout)
-	defer cancel()
-	err := cfg.Propagate(ctx, running.ID(), j.propagationOf(&item))
+// send sends a locally applied write to the members that need it.
+func (j *job) send(ctx context.Context, id uint64, item *message.Item) error {
+	cfg := &j.sequencer.cfg
+	err := cfg.Propagate(ctx, id, j.propagationOf(item))
 	if !cfg.Near.AwaitReplaced(ctx, &j.Write) {
 		err = message.Merge(err, &message.UnreachableError{Err: ctx.Err()})
 	}
-	j.end()
-	if err == nil && !running.AwaitComplete(ctx, j.Hash) {
-		err = message.NoQuorum(cfg.Store.Authority.Err())
+	return err
+}
+
+// sendInBackground repeats send for a caller that has given up. It takes over j.running.
+func (j *job) sendInBackground() {
+	cfg, running, item := &j.sequencer.cfg, j.running, j.item
+	item.Data = bytes.Clone(item.Data) // the caller may reuse its data once its call returns
+	repeat := func() {
+		defer running.End()
+		ctx, cancel := context.WithTimeout(cfg.Context, PropagationTimeout)
+		defer cancel()
+		_ = j.send(ctx, running.ID(), &item) // no caller waits for the outcome
 	}
-	return item, err
+	if cfg.Tasks.Go(repeat) {
+		j.running = authority.Running{}
+	}
 }
 
 func (j *job) propagationOf(item *message.Item) message.Propagation {
