@@ -114,7 +114,7 @@ func (l *Load) Release() {
 		return
 	}
 	if l.held > shortLoad {
-		b.loadEnded = time.Now()
+		b.workEnded = time.Now()
 	}
 	b.loads.Remove(l.at)
 	l.at, l.wanted = nil, 0
@@ -141,9 +141,9 @@ func (b *Transit) wantedByLoadsLocked() (bytes int) {
 	return bytes
 }
 
-// loadsProgress reports whether the load of a long value has ended lately.
-func (b *Transit) loadsProgress() bool {
+// makesProgress reports whether the load or the write of a long value has ended lately.
+func (b *Transit) makesProgress() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return time.Since(b.loadEnded) < transitWait
+	return time.Since(b.workEnded) < transitWait
 }

@@ -27,9 +27,9 @@ const (
 	// defaultTransit is the budget if the process has no memory limit, in bytes.
 	defaultTransit = 256 << 20
 
-	// transitWait is how long a request waits for memory before it is refused. While loads keep
-	// ending, it waits for up to maxTransitWait. Every transitCheck it may close a client that
-	// keeps others waiting.
+	// transitWait is how long a request waits for memory before it is refused. While loads or
+	// writes keep ending, it waits for up to maxTransitWait. Every transitCheck it may close a
+	// client that keeps others waiting.
 	transitWait    = 5 * time.Second
 	maxTransitWait = 30 * time.Second
 	transitCheck   = time.Second
@@ -57,13 +57,15 @@ func TransitBytes() int {
 
 // Side says what a request may wait for. A client's request may wait for the key's owner, and an
 // Order for the replicas. If two nodes waited for each other's memory, neither could continue. So
-// clients take half of the budget at most, and Orders a quarter. The other requests of members wait
-// for no other member. Downloads have rules of their own: see Chunk.
+// replies to clients take half of the budget at most, and uploads and Orders an eighth each. These
+// pass through a few connections, so more of them would only wait, and use up their time. The other
+// requests of members wait for no other member. Downloads have rules of their own: see Chunk.
 type Side uint8
 
 const (
 	downloadSide Side = iota
 	clientSide
+	uploadSide // the values that clients write
 	orderSide
 	memberSide
 	numSides
@@ -79,10 +81,13 @@ func SideOf(peer bool) Side {
 
 // SideOfBody is SideOf for the value that a request carries.
 func SideOfBody(op wire.Op, peer bool) Side {
-	if op == wire.Order {
+	switch {
+	case op == wire.Order:
 		return orderSide
+	case peer:
+		return memberSide
 	}
-	return SideOf(peer)
+	return uploadSide
 }
 
 // Transit limits the memory of all values that a server receives, loads, gets for a request,
@@ -102,7 +107,7 @@ type Transit struct {
 	expected  int       // the part of used that is for the values that keys are expected to have
 	loads     list.List // of *Load, in order of arrival
 	loading   int       // the bytes that loads hold
-	loadEnded time.Time // when a load last returned its memory
+	workEnded time.Time // when a load or a write last returned its memory
 }
 
 // SharedValue identifies memory that several requests share: a value, or the value that a key is
@@ -214,7 +219,7 @@ func (w *waiter) wait(ctx context.Context) bool {
 	tick := time.NewTicker(transitCheck)
 	defer tick.Stop()
 	most := patience(ctx, maxTransitWait)
-	for waited := time.Duration(0); waited < transitWait || waited < most && w.budget.loadsProgress(); waited += transitCheck {
+	for waited := time.Duration(0); waited < transitWait || waited < most && w.budget.makesProgress(); waited += transitCheck {
 		select {
 		case <-w.granted:
 			return true
@@ -261,7 +266,7 @@ func (b *Transit) fitsLocked(r *Reservation) bool {
 	if r.Side == downloadSide {
 		return b.used[downloadSide] < b.max/downloadShare
 	}
-	share := [numSides]int{clientSide: b.max / 2, orderSide: b.max / 4, memberSide: b.max}[r.Side]
+	share := [numSides]int{clientSide: b.max / 2, uploadSide: b.max / 8, orderSide: b.max / 8, memberSide: b.max}[r.Side]
 	most := min(share, b.max-b.usedLocked()+b.used[r.Side])
 	if r.estimated {
 		most += most / 4
@@ -283,7 +288,7 @@ func (b *Transit) usedLocked() int {
 
 // reservedLocked returns the bytes of all Reservations.
 func (b *Transit) reservedLocked() int {
-	return b.used[downloadSide] + b.used[clientSide] + b.used[orderSide] + b.used[memberSide]
+	return b.used[downloadSide] + b.used[clientSide] + b.used[uploadSide] + b.used[orderSide] + b.used[memberSide]
 }
 
 func (b *Transit) addLocked(r *Reservation) {
@@ -318,6 +323,9 @@ func (r *Reservation) Release() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	r.budget = nil
+	if r.Side == uploadSide || r.Side == orderSide {
+		b.workEnded = time.Now()
+	}
 	if r.estimated {
 		b.estimates--
 	}

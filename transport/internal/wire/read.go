@@ -9,7 +9,11 @@ import (
 
 const (
 	// trustedLength is how much memory a declared length may allocate before any byte has arrived.
-	trustedLength = 1 << 20
+	// A large body holds that much while it waits for the server's budget.
+	trustedLength = 2 * MinLargeValue
+
+	// minGrown is the least to which a buffer grows, unless the body's length is shorter or unknown.
+	minGrown = 1 << 20
 
 	// unknownLength is the first allocation for a body without a declared length.
 	unknownLength = 4 << 10
@@ -25,7 +29,7 @@ var ErrTooLong = errors.New("size limit exceeded")
 
 // ReadBody reads all of body, up to limit bytes. length is the declared length, or negative if
 // there is none. The buffer grows fourfold, and only when bytes arrive. A declared length alone
-// therefore allocates at most trustedLength, and a large body is copied once or twice.
+// therefore allocates at most trustedLength, and a large body is copied only a few times.
 func ReadBody(body io.Reader, length int64, limit int) ([]byte, error) {
 	if length > int64(limit) {
 		return nil, ErrTooLong
@@ -48,7 +52,8 @@ func ReadBody(body io.Reader, length int64, limit int) ([]byte, error) {
 		case len(b) == end:
 			return b, atEnd(body)
 		}
-		b = grow(b, min(end-len(b), 3*len(b))+len(b))
+		size = min(end-len(b), 3*len(b)) + len(b)
+		b = grow(b, max(size, min(int(length), minGrown)))
 	}
 }
 
