@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -230,6 +232,54 @@ func TestAHugeExpiryTimeIsVeryLong(t *testing.T) {
 		for _, seconds := range []string{"1800000000000", "9223372036854775807"} {
 			c.wants("set a 0 "+seconds+" 1\r\nx\r\nmg a t\r\n", stored+"HD t3153600000\r\n")
 			c.wants("ma n"+seconds+" N"+seconds+" t\r\n", "HD t3153600000\r\n")
+		}
+	})
+}
+
+// countingSlowCache takes a while for each update, and counts those that are running.
+type countingSlowCache struct {
+	*cache
+	running *atomic.Int64
+}
+
+func (c countingSlowCache) Update(ctx context.Context, key string, u node.Update) (node.Item, error) {
+	c.running.Add(1)
+	defer c.running.Add(-1)
+	time.Sleep(100 * time.Millisecond)
+	return c.cache.Update(ctx, key, u)
+}
+
+func TestLargeValuesOfManyClientsTakeTurns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var running atomic.Int64
+		p, stop := startPiped(memcached.Config{Cache: countingSlowCache{newCache(), &running}})
+		defer stop()
+		var all sync.WaitGroup
+		for range 40 {
+			c := p.dial(t)
+			all.Go(func() { c.wants("set a 0 0 200000\r\n"+data(200_000), stored) })
+		}
+		synctest.Wait()
+		if n := running.Load(); n != 8 {
+			t.Errorf("%d values are being written", n)
+		}
+		all.Wait()
+	})
+}
+
+func TestStalledClientsLoseTheirTurns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, stop := startPiped(memcached.Config{})
+		defer stop()
+		for range 8 {
+			stalled := p.dial(t)
+			defer stalled.Close()
+			io.WriteString(stalled, "set b 0 0 200000\r\n"+strings.Repeat("x", 150_000))
+		}
+		began := time.Now()
+		p.dial(t).wants("set a 0 0 200000\r\n"+data(200_000), stored)
+		if took := time.Since(began); took > time.Second {
+			t.Errorf("the set took %v", took)
 		}
 	})
 }

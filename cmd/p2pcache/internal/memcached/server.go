@@ -93,6 +93,7 @@ type Server struct {
 	started  time.Time
 	arriving budget
 	leaving  *leavingValues
+	turns    chan struct{} // see turn
 	counts   [countShards]counts
 	delayed  delayedFlush
 	closing  atomic.Bool
@@ -124,6 +125,7 @@ func New(cfg Config) *Server {
 	s := &Server{cfg: cfg, started: time.Now(), conns: make(map[*conn]struct{})}
 	s.tooManyLog, s.tooLargeLog, s.noMemoryLog = seldom(cfg.Log), seldom(cfg.Log), seldom(cfg.Log)
 	s.tokens.Store(&cfg.Tokens)
+	s.turns = make(chan struct{}, maxTurns)
 	s.arriving.free.Store(cfg.MaxArriving)
 	s.leaving = newLeavingValues(cfg.MaxLeaving, cfg.MaxValueBytes)
 	s.ctx, s.cancel = context.WithCancel(context.Background())

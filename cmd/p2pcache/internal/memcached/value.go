@@ -27,7 +27,9 @@ func (c *conn) submitWithValue(cmd *command, length int, end string) {
 		c.submitRefused(cmd, length, end)
 		return
 	case length > readBytes:
-		data, unread, err = c.readLong(unread)
+		var own turn
+		defer own.end()
+		data, unread, err = c.readLong(unread, &own)
 	default:
 		data, err = c.readShort(unread)
 		unread = 0
@@ -112,15 +114,49 @@ func (v *arrivingValue) join() []byte {
 	return whole
 }
 
+// A value is in memory until its write ends, and writes of large values pass through a few
+// connections. So only maxTurns values at a time are read beyond turnBytes, and the others wait in
+// their sockets. A turn ends after longestTurn, so that a slow client or owner cannot keep it.
+const (
+	maxTurns    = 8
+	turnBytes   = 4 * partBytes
+	longestTurn = time.Second
+)
+
+// turn is the permission to read and write a large value. The zero value is none.
+type turn struct {
+	taken chan struct{} // has an element for each turn of the server
+	timer *time.Timer
+}
+
+// await takes a turn, and returns how long it has waited.
+func (t *turn) await(taken chan struct{}) time.Duration {
+	began := time.Now()
+	taken <- struct{}{}
+	t.taken = taken
+	t.timer = time.AfterFunc(longestTurn, func() { <-taken })
+	return time.Since(began)
+}
+
+func (t *turn) end() {
+	if t.timer != nil && t.timer.Stop() {
+		<-t.taken
+	}
+}
+
 // readLong reads length bytes. It grants memory and time only for bytes that have arrived, because
 // a client can announce any length. With errNoMemory, it returns how many bytes it has not read.
-func (c *conn) readLong(length int) (data []byte, unread int, err error) {
+func (c *conn) readLong(length int, own *turn) (data []byte, unread int, err error) {
 	if err := c.catchUp(); err != nil {
 		return nil, 0, err
 	}
 	var v arrivingValue
 	defer v.release()
 	for began := time.Now(); v.length < length; {
+		if v.length == turnBytes {
+			waited := own.await(c.server.turns)
+			began = began.Add(waited)
+		}
 		part := partBuffers.Get().(*[partBytes]byte)
 		v.parts = append(v.parts, part)
 		n := min(partBytes, length-v.length)
