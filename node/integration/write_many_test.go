@@ -3,12 +3,14 @@ package integration_test
 import (
 	"context"
 	"errors"
+	"runtime"
 	"strconv"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
@@ -78,5 +80,24 @@ func TestRemoveOfManyKeysWaitsForTheReplicaUntilItsContextEnds(t *testing.T) {
 		}
 		stoppers[1].resume()
 		waitFor(t, "the replica has the writes", func() bool { return held(groups) == 0 })
+	})
+}
+
+func TestRemoveOfManyOwnCopiesAllocatesLittle(t *testing.T) {
+	testenv.SkipUnderRace(t, "the race detector makes a sync.Pool drop what it gets")
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(2)
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
+		keys := ownedBy(nodes[1], "scores", 1000)
+		mustSetAll(t, groups[1], keys, "v")
+		mustGetAll(t, groups[0], keys, "v")
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		mustRemove(t, groups[0], keys...)
+		runtime.ReadMemStats(&after)
+		each := (after.TotalAlloc - before.TotalAlloc) / uint64(len(keys))
+		if each > 1400 {
+			t.Errorf("%d bytes for each key", each)
+		}
 	})
 }

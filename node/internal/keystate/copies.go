@@ -247,25 +247,27 @@ type OwnWrite struct {
 	Sent uint64
 
 	// Flight is a fetch flight that Gets of the key can join to wait for the write's reply. It is
-	// nil if this member had no copy. Otherwise the caller must end it with EndWrite.
+	// nil unless this member had a copy and may borrow again. The caller must end it with EndWrite.
 	Flight *Flight
-	Read   bool // the copy was ever read
+
+	Held bool // this member had a copy
+	Read bool // the copy was ever read
 }
 
 // BeginWrite drops this member's copy of a key, like DropCopy, before it sends a write to the
-// owner. If there was a copy, it begins OwnWrite.Flight under the same lock, so that a concurrent
-// write of the key with a higher version finds that flight and detaches it.
-func (t *Table) BeginWrite(hash uint64, key string, now time.Time) OwnWrite {
+// owner. If there was a copy and mayBorrow is true, it begins OwnWrite.Flight under the same lock,
+// so that a concurrent write of the key with a higher version finds that flight and detaches it.
+func (t *Table) BeginWrite(hash uint64, key string, now time.Time, mayBorrow bool) OwnWrite {
 	s := t.lockShard(hash)
 	defer s.mu.Unlock()
 	at := t.StampAt(now)
-	held, read := t.dropCopyLocked(s, hash, key)
-	if !held {
-		return OwnWrite{Sent: at.version}
+	own := OwnWrite{Sent: at.version}
+	own.Held, own.Read = t.dropCopyLocked(s, hash, key)
+	if own.Held && mayBorrow {
+		own.Flight = &Flight{hash: hash, key: key, mode: InBatch, waiters: 1} // a write may take long
+		t.beginLocked(s, own.Flight, at)
 	}
-	f := &Flight{hash: hash, key: key, mode: InBatch, waiters: 1} // a write may take long
-	t.beginLocked(s, f, at)
-	return OwnWrite{at.version, f, read}
+	return own
 }
 
 // EndWrite ends the flight of an OwnWrite, and reports whether the store has a copy from it. If out

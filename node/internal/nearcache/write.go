@@ -42,15 +42,17 @@ type Reborrow struct {
 // request fields that report the drop. The caller must pass the Reborrow to EndReborrow once.
 func (c *Coordinator) ReturnCopy(write Writing) (message.Borrow, Reborrow) {
 	v := c.cfg.Members.View()
-	own := c.cfg.KeyState.BeginWrite(write.Hash, write.Key, write.At)
+	own := c.cfg.KeyState.BeginWrite(write.Hash, write.Key, write.At, write.LeavesData)
 	b := message.Borrow{From: c.node.cfg.Authority.ID(), Asked: own.Sent}
-	if own.Flight == nil { // this member had no copy
+	if own.Held {
+		c.NoteDropped(write.Key, own.Read)
+	}
+	if own.Flight == nil {
 		return b, Reborrow{}
 	}
-	c.NoteDropped(write.Key, own.Read)
 	wants := c.Wants(v, write.Hash, write.Key)
 	var loan *Loan
-	if p := v.Find(write.Owner); wants != 0 && write.LeavesData && p != nil && p.Process == write.OwnerBoot {
+	if p := v.Find(write.Owner); wants != 0 && p != nil && p.Process == write.OwnerBoot {
 		loan = c.From(ID(p.ID))
 	}
 	if loan == nil {
@@ -68,12 +70,15 @@ type Write struct {
 	// Writer is the write's sender. It keeps no copy that it requested before Writer.Sent.
 	Writer Request
 
-	tickets []ticket  // the revocations that the write must still wait for
+	tickets []ticket  // the revocations that the write must still wait for; nil if it has issued none
 	lapsed  bool      // the write has waited for a lease to expire
 	since   slow.Time // when the write began to wait for its tickets, or for a hold
 
 	isBlameless bool // its wait delays no write, as in RevokeAll
 }
+
+// HasRevoked reports whether the write has issued a revocation, whose reply may still wake it.
+func (w *Write) HasRevoked() bool { return w.tickets != nil }
 
 // Advance wraps keystate.Writes.Advance, and revokes the key's copies. It does not block: it
 // returns keystate.Waits until each borrower has acknowledged, or its lease has expired.
