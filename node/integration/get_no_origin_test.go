@@ -142,3 +142,22 @@ func TestAGetThatRunsOutOfTimeDuringALeaveReportsNoAbsence(t *testing.T) {
 		}
 	})
 }
+
+func TestMissAsksNoReplicaOnceTheHandoffHasEnded(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes, cfg := s.start(2), node.GroupConfig{Replicas: 2}
+		mustSetAll(t, nodetest.Group(t, nodes, "sessions", cfg)[0], testKeys(100), "v")
+		added := s.node("")
+		g := newGroup(t, added, "sessions", cfg)
+		began := time.Now()
+		join(t, added, nodes[0])
+		nodetest.WaitAgreed(t, append(nodes, added)...)
+		waitFor(t, "the view is settled", func() bool { return len(peersOf(added).View().Agreed) == 1 })
+		absent := ownedBy(added, "sessions", 200)[199]
+		before := requests(g)
+		mustMiss(t, g, absent)
+		if cost, took := requests(g)-before, time.Since(began); cost > 0 || took > 5*time.Second {
+			t.Errorf("%v after the join, a miss takes %d requests", took, cost)
+		}
+	})
+}
