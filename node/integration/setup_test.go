@@ -387,7 +387,10 @@ func passesOver(n, peer *node.Node) bool {
 // countsAsDown reports whether a node does not even send a peer the requests that only this peer
 // can answer.
 func countsAsDown(n, peer *node.Node) bool {
-	return refuses(peersOf(n).View().Find(peer.Self().Name).AskAnyway)
+	return refuses(func(ctx context.Context, r *transport.Request) (transport.Response, error) {
+		r.CachedOnly = false
+		return peersOf(n).View().Find(peer.Self().Name).Ask(ctx, r)
+	})
 }
 
 // refuses reports whether ask refuses a request. The request is cancelled, so its outcome does not

@@ -104,9 +104,6 @@ type Write struct {
 // Resumed returns a channel that receives a value when a Write without a Resumer may continue.
 func (w *Write) Resumed() <-chan struct{} { return w.resumed }
 
-// DependOn makes a Write fail with Changed if its key's State no longer equals the given State.
-func (w *Write) DependOn(from State) { w.from, w.conditional = from, true }
-
 // Resume continues a woken Write. If that ends it, Resume continues the next Write in the key's
 // queue, and so on. It does nothing if w is nil.
 func Resume(w *Write) {
@@ -143,7 +140,7 @@ func (ws *Writes) Advance(w *Write) Progress {
 		return s.sleepLocked(w, ForTurn, time.Time{})
 	case w.Action == Read:
 		s.recordLocked(w)
-		w.DependOn(t.stateLocked(s, w.Hash, w.Key))
+		w.from, w.conditional = t.stateLocked(s, w.Hash, w.Key), true
 		return Done
 	case w.Action != Check && !w.revoked && !w.KeepsBorrowers && t.Directory.beginRevokingLocked(s, w):
 		s.recordLocked(w)
@@ -252,11 +249,6 @@ func (t *Table) storeWrittenLocked(key string, e lru.Entry, version uint64) {
 	if !t.IsSealed() {
 		t.cfg.Cache.SetProtected(key, e)
 	}
-}
-
-// Set applies a write that stores e under a new version. Its results are as for Invalidate.
-func (t *Table) Set(hash uint64, key string, e lru.Entry) (version uint64, first bool) {
-	return t.Invalidate(hash, key, 0, func(version uint64) { t.storeWrittenLocked(key, e, version) })
 }
 
 // End removes a Write from its key's queue, resumes the next Write, and lets the key be lent again.

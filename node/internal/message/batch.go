@@ -164,8 +164,7 @@ func (m Entries) HandOff(ctx context.Context, to *peers.Peer, group string) (cod
 	return resp.Value, nil
 }
 
-// Post sends the entries as Propagations, like peers.Peer.Post. done gets the code for each, or
-// no codes if the request has failed.
+// Post sends the entries as Propagations, like peers.Peer.Post. done gets the code for each.
 func (m Entries) Post(to *peers.Peer, group string, timeout time.Duration, done func(codes []byte, ok bool)) bool {
 	r := m.request(opPropagationBatch, group)
 	r.At = time.Now()

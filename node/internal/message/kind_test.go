@@ -26,7 +26,9 @@ func read(r *transport.Request) any {
 	case message.KindPropagation:
 		return message.ReadPropagation(r)
 	case message.KindHandoff:
-		return message.ReadHandoff(r)
+		m := message.Handoff(message.ReadPropagation(r))
+		m.Action = 0 // ignored
+		return m
 	case message.KindHold:
 		return message.ReadHold(r)
 	case message.KindHandoffBatch, message.KindSnapshot, message.KindViews, message.KindLease:

@@ -20,18 +20,16 @@ type batchJobs struct {
 	sequencer *Sequencer
 	ctx       context.Context // of orderAll, which outlasts the jobs
 	expires   time.Time       // zero if the writes are this member's own
-	isLate    bool            // the caller has given up before the first job
 
 	waiting  []*startedJob // those that did not end at once
 	running  sync.WaitGroup
 	panicked atomic.Pointer[any]
 }
 
-// orderAll calls startAll, which must call start for each write, and returns when all have their
-// Result. The jobs share their requests to each borrower and replica.
-func (s *Sequencer) orderAll(ctx context.Context, expires time.Time, startAll func(*batchJobs)) {
-	b := &batchJobs{sequencer: s, ctx: ctx, expires: expires, isLate: isOver(ctx)}
-	s.gather(func() { startAll(b) })
+// orderAll runs a job for each write, and returns when all have their Result.
+func (s *Sequencer) orderAll(ctx context.Context, writes []*One, expires time.Time) {
+	b := &batchJobs{sequencer: s, ctx: ctx, expires: expires}
+	b.startAll(writes)
 	if len(b.waiting) > 0 {
 		stop := context.AfterFunc(ctx, b.cancel)
 		defer stop()
@@ -42,21 +40,23 @@ func (s *Sequencer) orderAll(ctx context.Context, expires time.Time, startAll fu
 	}
 }
 
-// gather holds back the requests to borrowers and replicas while f runs.
-func (s *Sequencer) gather(f func()) {
-	sendPosts := s.cfg.Gather()
+// startAll begins the writes, which share their requests to each borrower and replica.
+func (b *batchJobs) startAll(writes []*One) {
+	sendPosts := b.sequencer.cfg.Gather()
 	defer sendPosts()
-	sendRevocations := s.cfg.Near.Gather()
+	sendRevocations := b.sequencer.cfg.Near.Gather()
 	defer sendRevocations()
-	f()
+	for _, one := range writes {
+		b.start(one)
+	}
 }
 
 // start begins a write, which gets its Result now or later. It does not block.
-func (b *batchJobs) start(one *One, writer nearcache.Request) {
+func (b *batchJobs) start(one *One) {
 	s, c := b.sequencer, &one.Change
 	mayStore := c.Op == message.Remove || len(one.Key) <= s.cfg.Store.MaxKeyBytes
 	running, ok := s.tryBegin(one.hash, c)
-	if !ok || !mayStore || (b.isLate && readsOld(c)) {
+	if !ok || !mayStore || (readsOld(c) && isOver(b.ctx)) {
 		running.End()
 		one.Result.Err = errAlone
 		return
@@ -65,7 +65,7 @@ func (b *batchJobs) start(one *One, writer nearcache.Request) {
 	j.init(s, one.hash, one.Key, c)
 	j.remote = !b.expires.IsZero()
 	j.Expires = b.expires
-	j.Writer = writer
+	j.Writer = nearcache.Request{From: nearcache.ID(one.borrow.From), Sent: one.borrow.Asked}
 	j.batch = b
 	j.result = &one.Result
 	b.running.Add(1)
@@ -85,18 +85,11 @@ func (b *batchJobs) cancel() {
 // orderBatch orders the writes in another member's Batch. The result has their replies, and the
 // highest of their versions.
 func (s *Sequencer) orderBatch(ctx context.Context, m *message.Write, expires time.Time) (all message.Result) {
-	type remoteWrite struct {
-		One
-		borrow message.Borrow
-	}
-	var writes []*remoteWrite
-	s.orderAll(ctx, expires, func(b *batchJobs) {
-		m.EachWrite(func(record *message.Write) {
-			w := &remoteWrite{One{Key: record.Key, Change: record.Change, hash: s.cfg.Store.Hash(record.Key)}, record.Borrow}
-			writes = append(writes, w)
-			b.start(&w.One, nearcache.Request{From: nearcache.ID(record.From), Sent: record.Asked})
-		})
+	var writes []*One
+	m.EachWrite(func(w *message.Write) {
+		writes = append(writes, &One{Key: w.Key, Change: w.Change, hash: s.cfg.Store.Hash(w.Key), borrow: w.Borrow})
 	})
+	s.orderAll(ctx, writes, expires)
 	for _, w := range writes {
 		reply := s.replyTo(w.borrow, w.hash, w.Key, w.Result.ForReply(w.Change.Op))
 		all.Data = reply.AppendTo(all.Data)

@@ -15,7 +15,8 @@ type One struct {
 	Change message.Change
 	Result message.Result
 
-	hash uint64
+	hash   uint64
+	borrow message.Borrow // of another member's write
 }
 
 // manyWrites is one call of WriteAll.
@@ -42,39 +43,32 @@ const usualRecordBytes = 24
 // when all writes of a request have ended. A write that must be retried continues alone.
 func (s *Sequencer) WriteAll(ctx context.Context, all []*One, now time.Time, patience time.Duration) {
 	m := &manyWrites{sequencer: s, started: now, patience: patience}
-	unwritable := s.cfg.Cluster.AwaitWritable(ctx)
-	batches := make(map[string]*batch)
+	isWritable := s.cfg.Cluster.AwaitWritable(ctx) == nil
+	batches := make(map[string]*batch) // the last one for each owner
+	var pending []*batch
 	for _, one := range all {
 		one.hash = s.cfg.Store.Hash(one.Key)
 		owner, err := s.cfg.Cluster.Owner(one.hash)
 		size := usualRecordBytes + len(one.Key) + len(one.Change.Data)
-		if unwritable != nil {
-			one.Result.Err = unwritable
-			continue
-		}
-		if err != nil || (!owner.isSelf() && !one.Change.Op.HasShortReply()) {
+		if !isWritable || err != nil || (!owner.isSelf() && !one.Change.Op.HasShortReply()) {
 			m.spawn(func() { m.writeAlone(ctx, one) })
 			continue
 		}
 		b := batches[owner.Name]
 		if b == nil || b.bytes+size > message.MaxBatchBytes {
-			if full := b; full != nil {
-				m.spawn(func() { m.write(ctx, full) })
-			}
 			b = &batch{owner: owner}
+			pending = append(pending, b)
 			batches[owner.Name] = b
 		}
 		b.writes = append(b.writes, one)
 		b.bytes += size
 	}
-	for name, b := range batches {
-		if name != "" && len(batches) > 1 {
+	for i, b := range pending {
+		if i == len(pending)-1 {
+			m.write(ctx, b)
+		} else {
 			m.spawn(func() { m.write(ctx, b) })
-			delete(batches, name)
 		}
-	}
-	for _, last := range batches { // this member's own, if there is one
-		m.write(ctx, last)
 	}
 	m.running.Wait()
 }
@@ -102,11 +96,7 @@ func (m *manyWrites) write(ctx context.Context, b *batch) {
 		m.writeAlone(ctx, b.writes[0])
 		return
 	case b.owner.isSelf():
-		m.sequencer.orderAll(ctx, time.Time{}, func(jobs *batchJobs) {
-			for _, one := range b.writes {
-				jobs.start(one, nearcache.Request{})
-			}
-		})
+		m.sequencer.orderAll(ctx, b.writes, time.Time{})
 	default:
 		m.send(ctx, b)
 	}

@@ -96,7 +96,7 @@ func newMember(t *testing.T, name string, configure ...func(*order.Config)) *mem
 		Propagate: m.tellOthers, MustPropagate: func(uint64) bool { return m.mustTell == nil || m.mustTell() },
 		Post:   func(uint64, message.Propagation, func(bool)) bool { return false },
 		Gather: func() func() { return func() {} },
-		Copies: m, Near: loans, Wrote: func(uint64, string, bool) {},
+		Copies: m, Near: loans,
 	}
 	for _, change := range configure {
 		change(&cfg)

@@ -136,7 +136,7 @@ func TestOwnerPutsARemovalOfManyKeysBetweenTwoWrites(t *testing.T) {
 			remove := func() {
 				if prefix == "" {
 					owner.store.Purge(version)
-				} else if _, _, err := owner.store.RemovePrefix(t.Context(), prefix, version); err != nil {
+				} else if _, err := owner.store.RemovePrefix(t.Context(), prefix, version); err != nil {
 					t.Error(err)
 				}
 			}

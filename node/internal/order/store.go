@@ -19,7 +19,6 @@ import (
 )
 
 // Store applies writes to one member's entries of a group. Its methods may be called concurrently.
-// A bool result reports whether the member sees the write for the first time.
 type Store struct {
 	Cache     *lru.Cache
 	KeyState  *keystate.Table
@@ -98,10 +97,9 @@ func (s *Store) Set(hash uint64, w *message.Propagation) error {
 }
 
 // Remove invalidates a key as of a version, unless this member owns a value that is at least as
-// new. A copy with the same version is dropped, because it may be from a concurrent write. The
-// result is the version, or a newer one if something newer was loaded. If the version is 0, this
-// member issues one.
-func (s *Store) Remove(hash uint64, key string, version uint64) (uint64, bool) {
+// new. A copy with the same version is dropped, because it may be from a concurrent write. If the
+// version is 0, this member issues one.
+func (s *Store) Remove(hash uint64, key string, version uint64) {
 	issued, first := s.KeyState.Invalidate(hash, key, version, func(version uint64) {
 		held, ok := s.Cache.Peek(key)
 		isConcurrentCopy := held.Version == version && held.Kind == lru.Hot
@@ -112,37 +110,36 @@ func (s *Store) Remove(hash uint64, key string, version uint64) (uint64, bool) {
 	if first {
 		s.Record(key, cmp.Or(version, issued), false)
 	}
-	return issued, first
 }
 
 // Purge invalidates all keys. It keeps values that were Set with a newer version, because a purge
 // may arrive late. It returns the version of the purge, or a newer version if it knows of newer
 // writes. If version is 0, it drops all values.
-func (s *Store) Purge(version uint64) (uint64, bool) {
-	first, overtaken := s.KeyState.InvalidateAll(version, s.Cache.Purge)
+func (s *Store) Purge(version uint64) uint64 {
+	_, overtaken := s.KeyState.InvalidateAll(version, s.Cache.Purge)
 	if version != 0 { // also if it is repeated: a member may have been excluded without it
 		s.Record("", version, true)
 	}
 	if !overtaken {
-		return version, first
+		return version
 	}
 	old := func(held lru.Entry) bool { return held.Version < version || !hlc.IsWrite(held.Version) }
 	for key := range s.Cache.All() {
 		s.KeyState.DropIf(s.Hash(key), key, old)
 	}
-	return s.Clock.NowWrite(), first
+	return s.Clock.NowWrite()
 }
 
 // RemovePrefix invalidates all keys that begin with prefix, and returns a version higher than that
 // of any local entry. If the table of invalidated prefixes is full, it blocks in AwaitRoom.
-func (s *Store) RemovePrefix(ctx context.Context, prefix string, version uint64) (uint64, bool, error) {
+func (s *Store) RemovePrefix(ctx context.Context, prefix string, version uint64) (uint64, error) {
 	for {
-		if first, ok := s.KeyState.Prefixes.Invalidate(prefix, version); ok {
+		if _, ok := s.KeyState.Prefixes.Invalidate(prefix, version); ok {
 			s.Record(prefix, version, true) // also if it is repeated, as in Purge
-			return s.Clock.NowWrite(), first, nil
+			return s.Clock.NowWrite(), nil
 		}
 		if err := s.AwaitRoom(ctx, prefix); err != nil {
-			return 0, false, err
+			return 0, err
 		}
 	}
 }

@@ -37,7 +37,7 @@ type route struct {
 type post struct {
 	route
 	batch   []byte
-	checked time.Time // the earliest check of a value; zero if all writes are invalidations
+	checked time.Time // when the first write was added, which still had its key's turn
 	began   slow.Time
 	done    []func(isComplete bool)
 }
@@ -55,16 +55,16 @@ func (f *Fanout) Post(hash uint64, applied message.Propagation, done func(isComp
 	o, r := &f.outbox, route{holders[1], v.Tag}
 	var full *post
 	o.mu.Lock()
+	if o.queued == nil {
+		o.queued, o.inFlight = make(map[route]*post), make(map[route]int)
+	}
 	if p := o.queued[r]; p != nil && len(p.batch)+size > message.MaxBatchBytes {
 		full = o.takeLocked(r)
 	}
 	p := o.queued[r]
 	if p == nil {
-		p = &post{route: r, batch: make([]byte, 0, size), began: f.Slow.Now()}
-		o.queueLocked(p)
-	}
-	if p.checked.IsZero() || (!applied.Checked.IsZero() && applied.Checked.Before(p.checked)) {
-		p.checked = applied.Checked
+		p = &post{route: r, batch: make([]byte, 0, size), checked: time.Now(), began: f.Slow.Now()}
+		o.queued[r] = p
 	}
 	p.batch = applied.AppendTo(p.batch)
 	p.done = append(p.done, done)
@@ -95,13 +95,6 @@ func (f *Fanout) Gather() (send func()) {
 	}
 }
 
-func (o *outbox) queueLocked(p *post) {
-	if o.queued == nil {
-		o.queued, o.inFlight = make(map[route]*post), make(map[route]int)
-	}
-	o.queued[p.route] = p
-}
-
 // dueLocked is takeLocked if a route has writes that need not wait. Otherwise it returns nil.
 func (o *outbox) dueLocked(r route) *post {
 	if o.gathering > 0 || o.inFlight[r] >= maxPosts || o.queued[r] == nil {
@@ -123,17 +116,14 @@ func (f *Fanout) send(p *post) {
 	if p == nil {
 		return
 	}
-	m := message.Entries{View: p.view, Data: p.batch}
-	if !p.checked.IsZero() {
-		m.Expires = f.Clocks.ExpiryAt(p.to, p.checked)
-	}
-	if !m.Post(p.to, f.Entries.Name, order.PropagationTimeout, func(codes []byte, _ bool) { f.endPost(p, codes) }) {
-		f.endPost(p, nil)
+	m := message.Entries{View: p.view, Expires: f.Clocks.ExpiryAt(p.to, p.checked), Data: p.batch}
+	if !m.Post(p.to, f.Entries.Name, order.PropagationTimeout, func(codes []byte, ok bool) { f.endPost(p, codes, ok) }) {
+		f.endPost(p, nil, false)
 	}
 }
 
 // endPost sends the writes that have waited for a request, and reports the outcome of its own.
-func (f *Fanout) endPost(p *post, codes []byte) {
+func (f *Fanout) endPost(p *post, codes []byte, ok bool) {
 	o := &f.outbox
 	o.mu.Lock()
 	o.inFlight[p.route]--
@@ -143,10 +133,10 @@ func (f *Fanout) endPost(p *post, codes []byte) {
 	due := o.dueLocked(p.route)
 	o.mu.Unlock()
 	f.send(due)
-	if len(codes) > 0 {
+	if ok {
 		f.Slow.Waited(p.to.Name, slow.Replica, p.began)
 	}
 	for i, done := range p.done {
-		done(i < len(codes) && transport.Code(codes[i]) == transport.OK)
+		done(ok && i < len(codes) && transport.Code(codes[i]) == transport.OK)
 	}
 }

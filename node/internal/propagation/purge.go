@@ -73,23 +73,15 @@ func (f *Fanout) awaitReady(ctx context.Context) error {
 
 // Wait returns the outcome of the invalidation, or a *message.UnreachableError if ctx ends first.
 func (r *Invalidation) Wait(ctx context.Context) error {
-	if r.isOver() {
-		return r.err
-	}
 	select {
 	case <-r.done:
-		return r.err
 	case <-ctx.Done():
-		return &message.UnreachableError{Err: ctx.Err()}
 	}
-}
-
-func (r *Invalidation) isOver() bool {
 	select {
-	case <-r.done:
-		return true
+	case <-r.done: // even if ctx has ended too
+		return r.err
 	default:
-		return false
+		return &message.UnreachableError{Err: ctx.Err()}
 	}
 }
 
@@ -162,9 +154,9 @@ func (f *Fanout) serveRemoveAll(ctx context.Context, r *message.Propagation) mes
 func (f *Fanout) applyRemoveAll(ctx context.Context, r *message.Propagation) (version uint64, err error) {
 	defer f.Store.KeyState.Holds.Release(r.Key, r.Hold)
 	if r.Action == message.Purge {
-		version, _ = f.Store.Purge(r.Version)
+		version = f.Store.Purge(r.Version)
 	} else {
-		version, _, err = f.Store.RemovePrefix(ctx, r.Key, r.Version)
+		version, err = f.Store.RemovePrefix(ctx, r.Key, r.Version)
 	}
 	if f.view().IsMember {
 		f.Authority.NoteWrite()

@@ -11,7 +11,8 @@ func (c *Client) Post(r *wire.Request, receive func(wire.Response, error)) bool 
 	s := c.current.Load()
 	timeout, deadline := endpoint.TimeLeft(c.Ctx, r)
 	length := wire.BodyLength(r)
-	if s == nil || !s.usable() || timeout < 0 || !isSmall(r, length) || !s.mayCarry(r) {
+	isSmall := length < wire.MinLargeValue && len(r.Group)+len(r.Key) <= wire.MaxFrameKey && r.Op.IsKnown()
+	if s == nil || !s.usable() || timeout < 0 || !isSmall || !s.mayCarry(r) {
 		return false
 	}
 	call := s.calls.tryAcquire()
@@ -28,9 +29,4 @@ func (c *Client) Post(r *wire.Request, receive func(wire.Response, error)) bool 
 	s.posted.Store(true)
 	s.startReader()
 	return true
-}
-
-// isSmall reports whether a request with a body of some length goes on the first connection.
-func isSmall(r *wire.Request, length int) bool {
-	return length < wire.MinLargeValue && len(r.Group)+len(r.Key) <= wire.MaxFrameKey && r.Op.IsKnown()
 }
