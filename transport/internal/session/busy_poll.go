@@ -43,6 +43,16 @@ func newBusyPoll(on bool, received *atomic.Uint64) *busyPoll {
 	return &busyPoll{able: able, on: on, received: received}
 }
 
+// attempt reads what has arrived, or arrives while the reader polls. It reports whether there was
+// anything.
+func (p *busyPoll) attempt(read func() bool) bool {
+	if !read() && !p.until(read) {
+		return false
+	}
+	p.received.Add(1)
+	return true
+}
+
 // until calls read until that returns true, and reports whether it did. It gives up after a while,
 // and for longer if another session receives something: that one needs the processor more.
 func (p *busyPoll) until(read func() bool) bool {

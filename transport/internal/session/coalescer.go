@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/rawsocket"
 	"github.com/p2pcache/p2pcache/transport/internal/tlsconn"
 	"github.com/p2pcache/p2pcache/transport/internal/wire"
 )
@@ -88,7 +89,7 @@ func (c *coalescer) resume(conn net.Conn) {
 		c.secure = secure
 		conn = secure.Conn
 	}
-	c.conn, c.tryWrite = conn, tryWriter(conn)
+	c.conn, c.tryWrite = conn, rawsocket.TryWriter(conn)
 	c.writer.Store(noWriter)
 	c.unlockAndFlush()
 }

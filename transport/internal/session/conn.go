@@ -4,6 +4,7 @@ import (
 	"io"
 	"net"
 
+	"github.com/p2pcache/p2pcache/internal/rawsocket"
 	"github.com/p2pcache/p2pcache/transport/internal/tlsconn"
 	"github.com/p2pcache/p2pcache/transport/internal/wire"
 )
@@ -25,10 +26,10 @@ func newFrameConn(conn net.Conn, early []byte, isFirst bool, polling *busyPoll, 
 	}
 	secure := tlsconn.TakeOver(conn, onCorrupt)
 	if secure == nil {
-		return frameConn{conn, wire.NewFrameReader(readerOf(conn, polling), limit, early), polling}
+		return frameConn{conn, wire.NewFrameReader(rawsocket.NewReader(conn, polling.attempt), limit, early), polling}
 	}
 	if isFirst { // on the others, it would poll for each record of a value
-		secure.Socket.In = readerOf(secure.Conn, polling)
+		secure.Socket.In = rawsocket.NewReader(secure.Conn, polling.attempt)
 	}
 	return frameConn{secure, wire.NewFrameReader(secure, limit, early), polling}
 }

@@ -4,11 +4,14 @@ import (
 	"io"
 	"sync/atomic"
 
+	"github.com/p2pcache/p2pcache/internal/rawsocket"
 	"github.com/p2pcache/p2pcache/transport/internal/wire"
 )
 
-// ReaderOf is readerOf.
-func ReaderOf(conn io.Reader) io.Reader { return readerOf(conn, newBusyPoll(true, new(atomic.Uint64))) }
+// ReaderOf returns the reader of a connection that polls.
+func ReaderOf(conn io.Reader) io.Reader {
+	return rawsocket.NewReader(conn, newBusyPoll(true, new(atomic.Uint64)).attempt)
+}
 
 // NewPoll returns busyPoll.until for a reader that wants to poll. received is what other sessions
 // have received. keys is the length of the GetMany that the reader waits for, or 0.

@@ -1,6 +1,6 @@
 //go:build unix
 
-package session
+package rawsocket
 
 import (
 	"errors"
@@ -8,8 +8,6 @@ import (
 	"net"
 	"os"
 	"syscall"
-
-	"github.com/p2pcache/p2pcache/internal/rawsocket"
 )
 
 // socketOf returns the socket of a plain TCP connection, and nil for any other connection.
@@ -25,9 +23,9 @@ func socketOf(conn any) syscall.RawConn {
 	return socket
 }
 
-// tryWriter returns a func that writes as much to conn as its socket takes without blocking, and
+// TryWriter returns a func that writes as much to conn as its socket takes without blocking, and
 // returns how many bytes that was. If conn is not a plain TCP connection, it writes nothing.
-func tryWriter(conn net.Conn) func([]byte) int {
+func TryWriter(conn net.Conn) func([]byte) int {
 	socket := socketOf(conn)
 	if socket == nil {
 		return func([]byte) int { return 0 }
@@ -36,55 +34,56 @@ func tryWriter(conn net.Conn) func([]byte) int {
 	var wrote int
 	attempt := func(fd uintptr) bool {
 		var err error
-		if wrote, err = rawsocket.Write(fd, b); err != nil {
+		if wrote, err = Write(fd, b); err != nil {
 			wrote = 0 // the write of the rest returns the error
 		}
 		return true
 	}
-	return func(frames []byte) int {
-		b, wrote = frames, 0
+	return func(data []byte) int {
+		b, wrote = data, 0
 		_ = socket.Write(attempt)
 		b = nil
 		return wrote
 	}
 }
 
-// socketReader reads from a socket with readSocket. Only one goroutine may use it at a time.
+// socketReader reads from a socket with Read. Only one goroutine may use it at a time.
 type socketReader struct {
 	conn    net.Conn
-	polling *busyPoll
 	socket  syscall.RawConn
 	attempt func(fd uintptr) bool
+	fd      uintptr
 	b       []byte
 	n       int
 	err     error
 }
 
-// readerOf returns a socketReader if conn is a plain TCP connection, and conn otherwise.
-func readerOf(conn io.Reader, polling *busyPoll) io.Reader {
+// NewReader returns a reader that uses [Read] if conn is a plain TCP connection, and conn
+// otherwise. Only one goroutine may use it at a time.
+//
+// Unless poll is nil, it makes each attempt: it calls read until that finds something, or returns
+// false to wait for the socket.
+func NewReader(conn io.Reader, poll func(read func() bool) bool) io.Reader {
 	socket := socketOf(conn)
 	if socket == nil {
 		return conn
 	}
-	r := &socketReader{conn: conn.(net.Conn), polling: polling, socket: socket}
-	r.attempt = r.read // only once, because a method value allocates
+	r := &socketReader{conn: conn.(net.Conn), socket: socket}
+	read := r.readNow // only once, because a method value allocates
+	r.attempt = func(fd uintptr) bool {
+		r.fd = fd
+		if poll == nil {
+			return read()
+		}
+		return poll(read)
+	}
 	return r
 }
 
-// read reads what has arrived, or arrives while the reader polls. It reports whether there was
-// anything.
-func (r *socketReader) read(fd uintptr) bool {
-	if !r.readNow(fd) && !r.polling.until(func() bool { return r.readNow(fd) }) {
-		return false
-	}
-	r.polling.received.Add(1)
-	return true
-}
-
 // readNow reads what has arrived, and reports whether there was anything.
-func (r *socketReader) readNow(fd uintptr) bool {
+func (r *socketReader) readNow() bool {
 	for r.err = syscall.EINTR; errors.Is(r.err, syscall.EINTR); {
-		r.n, r.err = rawsocket.Read(fd, r.b)
+		r.n, r.err = Read(r.fd, r.b)
 	}
 	return !errors.Is(r.err, syscall.EAGAIN)
 }
