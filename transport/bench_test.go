@@ -99,8 +99,8 @@ func BenchmarkFastGet(b *testing.B) {
 	for _, callers := range []int{1, 16} {
 		for _, way := range []struct{ name, request string }{
 			{"fast", fastGet},
-			// The fast path does not know this spelling. For net/http, it is the same request.
-			{"nethttp", strings.Replace(fastGet, "User-Agent", "USER-AGENT", 1)},
+			// The fast path needs a space after the colon. For net/http, it is the same request.
+			{"nethttp", strings.Replace(fastGet, "User-Agent: ", "User-Agent:", 1)},
 		} {
 			b.Run(fmt.Sprintf("%d/%s", callers, way.name), func(b *testing.B) {
 				addr := serve(b, transport.ServerConfig{Handler: atOnce{fixed{Value: make([]byte, 100), TTL: time.Minute}}})

@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -98,6 +99,24 @@ var fastPathSeeds = []string{
 	"PUT /_gocache/g/k HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\na" + fastGet,
 	"GET /_gocache/g/k HTTP/1.1\r\nHost: x\r\nUser-Agent: ü\r\n\r\n",
 	"GET /_gocache/g/k HTTP/1.1\r\nHost: x\r\n",
+	"GET /_gocache/g/k HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer wrong\r\n\r\n",
+	"GET /_gocache/g/k HTTP/1.1\r\nHost: x\r\nauthorization: bearer  t \r\nAccept-Language: en\r\n\r\n",
+	"GET /_gocache/g/k HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer wrong\r\nAuthorization: Bearer t\r\n\r\n",
+	"GET /_gocache/g/k HTTP/1.1\r\nHost: localhost\r\nAuthorization: Basic OnQ=\r\n\r\n",
+	"GET /_gocache/g/k HTTP/1.1\r\nHost: x\r\nAuthorization: Basic OnQ=\r\n\r\n",
+	"GET /_gocache/g/k HTTP/1.1\r\nHost: x\r\nAuthorization: P2pcache 1 00\r\n\r\n",
+	"GET /_gocache/g/k HTTP/1.1\r\nHost: x\r\nX-Forwarded-For: 10.0.0.1\r\n\r\n",
+	"GET /_gocache/g/k HTTP/1.1\r\nHost: x\r\nGocache-Member: other\r\n\r\n",
+	"GET /_gocache/g/a+b@ü HTTP/1.1\r\nHost: x\r\n\r\n",
+	"GET /_gocache/g/k? HTTP/1.1\r\nHost: x\r\n\r\n",
+	"PUT /_gocache/g/k HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\nAuthorization: Bearer t\r\n\r\na",
+	"PUT /_gocache/g/k HTTP/1.1\r\nHost: x\r\nContent-Length: +1\r\n\r\na",
+	"PUT /_gocache/g/k HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\nContent-Length: 2\r\n\r\nab",
+	"PUT /_gocache/g/k HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n",
+	"PUT /_gocache/g/k HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\n\r\na",
+	"PUT /_gocache/g/k HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\nOrigin: http://y\r\n\r\na",
+	"PUT /_gocache/g/k HTTP/1.1\r\nHost: x\r\n\r\n",
+	"DELETE /_gocache/g?prefix=a HTTP/1.1\r\nHost: x\r\n\r\n",
 	"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
 }
 
@@ -108,19 +127,24 @@ func FuzzFastPath(f *testing.F) {
 		f.Add([]byte(first), []byte(fastGet))
 		f.Add([]byte(fastGet), []byte(first))
 	}
-	fast := serve(f, transport.ServerConfig{Handler: &held{}, Member: "m"})
-	plain := serveByNetHTTP(f, transport.NewServer(transport.ServerConfig{Handler: &held{}, Member: "m"}))
+	var fast, plain []string
+	for _, cfg := range []transport.ServerConfig{
+		{},
+		{Token: "t", GuardWrites: true},
+		{Key: []byte("k"), Encryption: transport.EncryptionRequired},
+	} {
+		cfg.Handler, cfg.Member = &held{}, "m"
+		fast = append(fast, serve(f, cfg))
+		plain = append(plain, serveByNetHTTP(f, transport.NewServer(cfg)))
+	}
 	f.Fuzz(func(t *testing.T, first, second []byte) {
-		if len(second) < 4 {
+		if len(first) < 4 || len(second) < 4 {
 			t.Skip("net/http replies to the beginning of a request only where it is the connection's first")
 		}
-		got, want := conversation(t, fast, first, second), conversation(t, plain, first, second)
-		if len(got) != len(want) {
-			t.Fatalf("%q, %q: got %d replies, %q, want %d, %q", first, second, len(got), got, len(want), want)
-		}
-		for i := range got {
-			if got[i] != want[i] {
-				t.Errorf("%q, %q: reply %d is %q, want %q", first, second, i, got[i], want[i])
+		for i := range fast {
+			got, want := conversation(t, fast[i], first, second), conversation(t, plain[i], first, second)
+			if !slices.Equal(got, want) {
+				t.Errorf("server %d, %q, %q: got %q, want %q", i, first, second, got, want)
 			}
 		}
 	})
@@ -180,6 +204,7 @@ func nextReply(in *bufio.Reader) []string {
 	}
 	defer reply.Body.Close()
 	reply.Header.Del("Date")
+	reply.Header.Del("Gocache-Receiver") // random for each server
 	body, err := io.ReadAll(reply.Body)
 	if reply.Header.Get("Content-Type") == "application/x-protobuf" {
 		body, _, _ = bytes.Cut(body, []byte{3 << 3}) // cut the time at which the value expires
@@ -187,41 +212,61 @@ func nextReply(in *bufio.Reader) []string {
 	return []string{fmt.Sprint(reply.Status, reply.Proto, reply.Header, reply.ContentLength, reply.Close, string(body), err)}
 }
 
-func TestFastRequestsAreFoundAmongOthers(t *testing.T) {
-	h := &held{}
-	addr := serve(t, transport.ServerConfig{Handler: h})
-	const get, miss = "GET /_gocache/g/k HTTP/1.1\r\nHost: x\r\n\r\n", "GET /_gocache/g/miss HTTP/1.1\r\nHost: x\r\n\r\n"
-	const large = "GET /_gocache/g/large HTTP/1.1\r\nHost: x\r\n\r\n"
-	const other = "GET /_gocache/g/k HTTP/1.1\r\nHost: x\r\nX-Other: y\r\n\r\n"
+// askOn returns a func that sends a request on one connection to addr, and checks the status of the
+// reply and whether it is a hit on the fast path.
+func askOn(t *testing.T, addr string, h *held) func(text string, status int, isFastHit bool) {
 	conn, err := net.Dial("tcp", addr)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer conn.Close()
+	t.Cleanup(func() { conn.Close() })
 	in := bufio.NewReader(conn)
-	ask := func(text string) (fast int) {
+	return func(text string, status int, isFastHit bool) {
+		t.Helper()
 		io.WriteString(conn, text)
-		if got := readReply(t, in, text); got.status != 200 {
-			t.Errorf("%q: got %d", text, got.status)
-		}
-		return h.takeFastReplies()
-	}
-	for range 2 {
-		if ask(get) != 1 {
-			t.Error("the fast path did not answer a first request")
+		got := readReply(t, in, text)
+		if hits := h.takeFastReplies(); got.status != status || (hits > 0) != isFastHit {
+			t.Errorf("%.90q: got %d and %d hits on the fast path, want %d and %v", text, got.status, hits, status, isFastHit)
 		}
 	}
-	for range 100 {
-		if ask(miss) != 0 || ask(large) != 0 {
-			t.Fatal("the fast path answered without a small value in memory")
-		}
-		// net/http may read the first byte of the next request before it is idle, and then has to
-		// answer that request.
-		eventually(t, "the fast path answers again after net/http", func() bool { return ask(get) == 1 })
+}
+
+func TestAConnectionKeepsTheFastPathAfterUsualRequests(t *testing.T) {
+	h := &held{}
+	ask := askOn(t, serve(t, transport.ServerConfig{Handler: h}), h)
+	for text, status := range map[string]int{
+		"PUT /_gocache/g/k HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\na":                  204,
+		"PUT /_gocache/g/k HTTP/1.1\r\nHost: x\r\nContent-Length: 0\r\nGocache-Ttl: 5\r\n\r\n": 204,
+		"DELETE /_gocache/g/k HTTP/1.1\r\nHost: x\r\n\r\n":                                     204,
+		"GET /_gocache/g/miss HTTP/1.1\r\nHost: x\r\n\r\n":                                     200,
+		"GET /_gocache/g/large HTTP/1.1\r\nHost: x\r\n\r\n":                                    200,
+		"GET /_gocache/g/k HTTP/1.1\r\nHost: x\r\nX-Other: y\r\n\r\n":                          200,
+		"GET /_gocache/g HTTP/1.1\r\nHost: x\r\n\r\n":                                          400,
+	} {
+		ask(text, status, false)
+		ask(fastGet, 200, true)
 	}
-	if ask(other) != 0 || ask(get) != 0 {
-		t.Error("the fast path answered on a connection that was handed over")
+	ask("HEAD /_gocache/g/k HTTP/1.1\r\nHost: x\r\n\r\n", 200, false)
+	ask(fastGet, 200, false) // net/http has the connection
+}
+
+func TestTheFastPathChecksTheTokenOfEachRequest(t *testing.T) {
+	h := &held{}
+	s := transport.NewServer(transport.ServerConfig{Handler: h, Token: "old"})
+	l := listen(t)
+	s.Start(l)
+	t.Cleanup(func() { s.Close() })
+	ask := askOn(t, l.Addr().String(), h)
+	with := func(token string) string {
+		return "GET /_gocache/g/k HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer " + token + "\r\n\r\n"
 	}
+	ask(with("old"), 200, true)
+	ask(fastGet, 401, false)
+	ask(with("new"), 401, false)
+	ask(with("old"), 200, true)
+	s.SetTokens("new")
+	ask(with("old"), 401, false)
+	ask(with("new"), 200, true)
 }
 
 func TestFastRequestsNeedNoSecretOnThisMachineOnly(t *testing.T) {

@@ -306,12 +306,16 @@ func (v *Verifier) isAtMemberHost(c Caller) bool {
 	return v.IsMemberHost != nil && !c.forwarded && v.IsMemberHost(c.from, c.to)
 }
 
+// OnlyReads reports whether a request changes nothing. A Get with a version replaces a value.
+func OnlyReads(r *wire.Request) bool {
+	return (r.Op == wire.Get || r.Op == wire.GetMany) && r.Version == 0
+}
+
 // CheckWriter returns why a server with GuardWrites refuses a request that has passed the other
-// checks, or nil. A Get with a version counts as a write, because it replaces the member's value.
+// checks, or nil.
 func (v *Verifier) CheckWriter(c Caller, r *wire.Request) error {
-	reads := (r.Op == wire.Get || r.Op == wire.GetMany) && r.Version == 0
 	switch {
-	case reads, c.token != "", v.Keyring.Current().Required(), v.isAtMemberHost(c):
+	case OnlyReads(r), c.token != "", v.Keyring.Current().Required(), v.isAtMemberHost(c):
 		return nil
 	case r.Peer:
 		return errNoMember

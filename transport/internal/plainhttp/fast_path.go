@@ -1,142 +1,155 @@
 package plainhttp
 
 import (
+	"bufio"
 	"bytes"
+	"context"
 	"errors"
-	"io"
 	"net"
 	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/rawsocket"
 	"github.com/p2pcache/p2pcache/transport/internal/endpoint"
 	"github.com/p2pcache/p2pcache/transport/internal/wire"
 )
 
-// The fast path answers the simplest GETs of values in memory without net/http. net/http would
-// spend half of its time for a small reply on things that such a request does not need: a goroutine
-// that waits for the connection's end, a context, and maps of header fields. With the
-// fast path, the same processor time serves about twice as many Gets: see BenchmarkFastGet in
-// package transport. Below a third more, a second parser would not be worth its upkeep.
+// The fast path serves a plain connection without net/http's server, which would spend half of the
+// CPU time of a small request on a goroutine that waits for the connection's end, on deadlines and
+// on buffers: see BenchmarkFastGet in package transport. It only parses requests and writes
+// replies. Server.ServeHTTP answers them, except for simple hits, which pass the same checks.
 //
-// A plain connection takes the fast path only while net/http has handled everything that it was
-// given, and waits for a request. All other requests go to net/http unchanged. As soon as it is no
-// longer certain that net/http waits, net/http gets everything that arrives.
-
-// fastConn is a connection that net/http serves, except for requests on the fast path. Only the
-// goroutine that reads the connection uses its fields.
-type fastConn struct {
-	net.Conn
-	server *Server
-	local  bool
-
-	counter headerCounter
-
-	state fastState
-	// renewedAt is when the fast path last set the deadlines. It is zero if they are net/http's.
-	renewedAt  time.Time
-	usedByHTTP bool // net/http has replied to a request
-	// firstDeadline replaces the deadline that net/http sets for its first request. It is zero if
-	// net/http's own is right.
-	firstDeadline time.Time
-}
-
-type fastState uint8
+// The first request that the fast path cannot parse goes to net/http unchanged, and so does all
+// that follows it on the connection.
 
 const (
-	betweenRequests fastState = iota // net/http waits for a request, and has no byte of it
-	inRequest                        // net/http has one whole request without a body
-	aheadByOne                       // and the first byte of the next, read while it replies
-	handedOver                       // net/http got anything else: it gets all that follows
-)
-
-const (
-	// maxFastValue is the longest value on the fast path, in bytes. A socket takes that much at
-	// once, unless the client reads nothing. Shutdown waits for requests in net/http only, and a
-	// longer reply may take a while.
+	// maxFastValue is the longest body that is copied to share a write with its header, in bytes.
 	maxFastValue = 16 << 10
 
-	// renewDeadlineAfter is how old a deadline may be before a fast request renews it.
+	// renewDeadlineAfter is how old a deadline may be before a hit renews it.
 	renewDeadlineAfter = time.Second
+
+	lineEnd = "\r\n"
 )
 
-func (c *fastConn) headerCounter() *headerCounter { return &c.counter }
+// fastConn is a connection on the fast path. Only its own goroutine uses its fields.
+type fastConn struct {
+	net.Conn
+	server   *Server
+	in       *bufio.Reader
+	tryWrite func([]byte) int // see rawsocket.TryWriter
 
-// Read implements net.Conn. It answers fast requests, and returns the bytes that are for net/http.
-func (c *fastConn) Read(b []byte) (int, error) {
-	for {
-		n, err := c.Conn.Read(b)
-		if n == 0 || err != nil {
-			return n, err
-		}
-		if c.state == handedOver {
-			return c.counter.count(c, n)
-		}
-		answered, err := c.answerFast(b[:n])
-		switch {
-		case err != nil:
-			return 0, err
-		case !answered:
-			return c.counter.count(c, n)
-		}
-	}
+	request  *http.Request // the current one, with the connection's context; hits reuse its memory
+	lines    string        // its fields as they were sent; empty unless request still has them
+	values   []string      // memory for their values
+	isSimple bool          // none of its fields can change the reply to a hit
+
+	renewedAt time.Time // when the deadlines were set; zero if a handler may have changed them
 }
 
-// answerFast answers b if it is a fast request, and reports whether it did. If not, b is for
-// net/http.
-func (c *fastConn) answerFast(b []byte) (bool, error) {
-	switch c.state {
-	case inRequest:
-		c.state = handedOver
-		if string(b) == "G" {
-			c.state = aheadByOne
-		}
-		return false, nil
-	case aheadByOne:
-		c.state = handedOver
-		if _, ok := parseFastRequest(append([]byte("G"), b...)); ok {
-			c.state = inRequest
-		}
-		return false, nil
+// serve answers requests until the connection ends, or net/http must take it. ctx is that of the
+// listener.
+func (c *fastConn) serve(ctx context.Context) {
+	s := c.server
+	stop := context.AfterFunc(ctx, func() { c.Close() })
+	defer stop()
+	c.in = bufio.NewReaderSize(rawsocket.NewReader(c.Conn, nil), freeHeaderBytes)
+	c.tryWrite = rawsocket.TryWriter(c.Conn)
+	c.request = new(http.Request).WithContext(context.WithValue(ctx, http.LocalAddrContextKey, c.LocalAddr()))
+	c.request.Proto, c.request.ProtoMajor, c.request.ProtoMinor = "HTTP/1.1", 1, 1
+	c.request.RemoteAddr, c.request.Header = c.RemoteAddr().String(), http.Header{}
+	unparsed := c.answerAll()
+	s.trackConn(c, http.StateClosed)
+	if unparsed == nil {
+		c.Close()
+		return
 	}
-	head, ok := parseFastRequest(b)
-	if !ok {
-		c.state = handedOver
-		return false, c.restoreDeadline()
+	s.serveByHTTP(ctx, &plainConn{Conn: c.Conn, early: unparsed, counter: headerCounter{server: s}})
+}
+
+// answerAll returns the bytes that it has read and cannot parse, or nil if the connection must end.
+func (c *fastConn) answerAll() (unparsed []byte) {
+	defer func() {
+		if cause := recover(); cause != nil {
+			c.server.LogPanic(cause)
+		}
+	}()
+	for err := c.awaitRequest(time.Now().Add(readHeaderTimeout)); err == nil; {
+		if _, err = c.in.Peek(1); err != nil {
+			return nil
+		}
+		arrived, _ := c.in.Peek(c.in.Buffered())
+		length, ok := c.parse(arrived)
+		if !ok {
+			return bytes.Clone(arrived)
+		}
+		_, _ = c.in.Discard(length) // these bytes are buffered
+		err = c.answer()
 	}
-	req, resp, ok := c.server.answerFast(head, c.local)
+	return nil
+}
+
+// answer answers the current request. After an error, the connection must end.
+func (c *fastConn) answer() error {
+	req, resp, ok := c.lookUp()
 	if !ok {
-		c.state = inRequest
-		return false, nil
+		if err := c.callHandler(); err != nil {
+			return err
+		}
+		return c.renewDeadlines(time.Now())
 	}
 	if err := c.renewDeadlines(req.At); err != nil {
-		return false, err
+		return err
 	}
-	return true, c.server.writeFast(c.Conn, req, resp)
+	return c.writeHit(req, resp)
 }
 
-// restoreDeadline gives the rest of a request as much time as net/http would have given it without
-// the fast requests before.
-func (c *fastConn) restoreDeadline() error {
-	if c.renewedAt.IsZero() {
-		return nil
+// lookUp returns the reply to a simple hit. It returns false for all other requests, including
+// those that must be refused.
+func (c *fastConn) lookUp() (req wire.Request, resp wire.Response, ok bool) {
+	s, r := c.server, c.request
+	if !c.isSimple || r.Method != http.MethodGet || r.URL.RawQuery != "" || r.URL.ForceQuery {
+		return req, resp, false
 	}
-	now := time.Now()
-	if !c.usedByHTTP {
-		c.firstDeadline = now.Add(ReadTimeout)
+	if s.Cached == nil || s.isGroupcache(r) || s.isHeld() {
+		return req, resp, false
 	}
-	return c.Conn.SetReadDeadline(now.Add(readHeaderTimeout))
+	t, err := wire.ParsePath(r.RequestURI[len(wire.Prefix):], s.Groupcached)
+	if err != nil || !t.HasKey || s.checkReceiver(r) != nil {
+		return req, resp, false
+	}
+	req = wire.Request{Op: wire.Get, Group: t.Group, Key: t.Key, MaxReply: maxFastValue, At: time.Now()}
+	if sig, err := s.checkSender(r, &req); sig != nil || err != nil {
+		return req, resp, false
+	}
+	resp, ok = s.Cached.ServeCached(req)
+	return req, resp, ok && resp.Code == wire.OK
 }
 
-// SetReadDeadline implements net.Conn. The deadline that net/http sets for its first request counts
-// from when the connection was accepted. If fast requests came first, that may be long ago.
-func (c *fastConn) SetReadDeadline(t time.Time) error {
-	if !c.firstDeadline.IsZero() {
-		t, c.firstDeadline = c.firstDeadline, time.Time{}
-	}
-	return c.Conn.SetReadDeadline(t)
+// writeHit writes the same reply as Server.replyValue.
+func (c *fastConn) writeHit(req wire.Request, resp wire.Response) error {
+	m := replies.Get().(*replyMemory)
+	defer replies.Put(m)
+	f := fields{text: m.values[:0]}
+	c.server.describeValue(&f, req, resp, wire.TypeRaw, len(resp.Value))
+	m.values = f.text
+	m.text = f.appendLines(appendStatus(m.text[:0], http.StatusOK))
+	m.text = append(endHeader(m.text, req.At), resp.Value...)
+	return c.write(m.text)
 }
 
-// renewDeadlines makes the connection's deadlines count from a fast request.
+func (c *fastConn) write(b []byte) (err error) {
+	if rest := b[c.tryWrite(b):]; len(rest) > 0 {
+		_, err = c.Conn.Write(rest)
+	}
+	return err
+}
+
+// renewDeadlines notes that the connection is idle, and makes its deadlines count from now.
 func (c *fastConn) renewDeadlines(now time.Time) error {
 	if now.Sub(c.renewedAt) < renewDeadlineAfter {
 		return nil
@@ -144,136 +157,107 @@ func (c *fastConn) renewDeadlines(now time.Time) error {
 	c.renewedAt = now
 	c.server.conns.MarkIdle(c)
 	c.server.pending.Remove(c)
-	err := errors.Join(c.Conn.SetReadDeadline(now.Add(idleTimeout)), c.SetWriteDeadline(now.Add(WriteTimeout)))
+	return errors.Join(c.SetWriteDeadline(now.Add(WriteTimeout)), c.awaitRequest(now.Add(idleTimeout)))
+}
+
+// awaitRequest sets the deadline for the next request.
+func (c *fastConn) awaitRequest(until time.Time) error {
+	err := c.SetReadDeadline(until)
 	if c.server.conns.IsClosed() { // perhaps since before the deadline was set
 		c.StopReading()
 	}
 	return err
 }
 
-// StopReading makes net/http close the connection, after a reply that is being sent.
-func (c *fastConn) StopReading() { _ = c.Conn.SetReadDeadline(endpoint.LongAgo) } // if this fails, so does reading
+// StopReading ends the connection after a reply that is being sent.
+func (c *fastConn) StopReading() { _ = c.SetReadDeadline(endpoint.LongAgo) } // if this fails, so does reading
 
-// httpReplied notes that net/http has replied to everything, and waits for a request. Only the
-// goroutine that reads the connection calls it.
-func (c *fastConn) httpReplied() {
-	c.renewedAt, c.usedByHTTP = time.Time{}, true
-	if c.state == inRequest {
-		c.state = betweenRequests
+// parse reads the header at the start of b into c.request, and returns its length. It takes only a
+// whole header of a request for a key or group. It is strict, because everything that it rejects
+// goes to net/http. It must reject any byte that could be read in two ways.
+func (c *fastConn) parse(b []byte) (length int, ok bool) {
+	header, _, isWhole := bytes.Cut(b, []byte(lineEnd+lineEnd))
+	first, lines, hasFields := bytes.Cut(header, []byte(lineEnd))
+	ok = isWhole && hasFields && parseRequestLine(c.request, string(first))
+	if ok && string(lines) != c.lines { // most clients send the same fields each time
+		ok = c.parseFields(string(lines))
 	}
+	return len(header) + 2*len(lineEnd), ok
 }
 
-// WithoutHTTP returns the connection that c wraps. An upgraded connection needs no fast path.
-// The name is one that the connections of another server do not have.
-func (c *fastConn) WithoutHTTP() net.Conn { return c.Conn }
-
-// CloseWrite lets net/http close one direction only, so that a client whose body was refused can
-// still read the reply.
-func (c *fastConn) CloseWrite() error {
-	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
-		return half.CloseWrite()
-	}
-	return nil
-}
-
-// answerFast returns the reply to a fast request. It returns false if the request needs a
-// signature or the token, or the Handler cannot answer at once.
-func (s *Server) answerFast(head fastRequest, local bool) (wire.Request, wire.Response, bool) {
-	t, err := wire.ParsePath(string(head.path), false)
-	isAdmitted := (local && s.Verifier.TrustsLocal()) || s.Verifier.AdmitsAll()
-	if err != nil || !t.HasKey || !isAdmitted || s.isHeld() {
-		return wire.Request{}, wire.Response{}, false
-	}
-	req := wire.Request{Op: wire.Get, Group: t.Group, Key: t.Key, MaxReply: maxFastValue, At: time.Now()}
-	resp, ok := s.Cached.ServeCached(req)
-	return req, resp, ok && resp.Code == wire.OK
-}
-
-// fastReply is reusable memory for a reply.
-type fastReply struct{ values, text []byte }
-
-// writeFast writes the same reply as net/http would, in a single write.
-func (s *Server) writeFast(w io.Writer, req wire.Request, resp wire.Response) error {
-	m, ok := s.replies.Get().(*fastReply)
-	if !ok {
-		m = &fastReply{}
-	}
-	f := fields{text: m.values[:0]}
-	s.describeValue(&f, req, resp, wire.TypeRaw, len(resp.Value))
-	m.text = f.appendLines(append(m.text[:0], "HTTP/1.1 200 OK\r\n"...))
-	m.text = req.At.UTC().AppendFormat(append(m.text, "Date: "...), http.TimeFormat)
-	m.text = append(append(m.text, "\r\n\r\n"...), resp.Value...)
-	m.values = f.text
-	_, err := w.Write(m.text)
-	s.replies.Put(m)
-	return err
-}
-
-// fastRequest is a request on the fast path: see parseFastRequest. Its fields are parts of the
-// bytes that were read.
-type fastRequest struct {
-	path []byte // escaped, without Prefix
-	host []byte
-}
-
-const lineEnd = "\r\n"
-
-// parseFastRequest parses b if it is exactly one request of the simplest kind: a GET under Prefix
-// without a body, whose fields cannot change the reply. It is strict, because everything that it
-// rejects goes to net/http. It must reject any byte that could be read in two ways.
-func parseFastRequest(b []byte) (h fastRequest, ok bool) {
-	line, rest, found := bytes.Cut(b, []byte(lineEnd))
-	line, started := bytes.CutPrefix(line, []byte("GET "+wire.Prefix))
-	path, ended := bytes.CutSuffix(line, []byte(" HTTP/1.1"))
-	if !found || !started || !ended || !allBytes(path, isPathByte) {
-		return fastRequest{}, false
-	}
-	h.path = path
-	for {
-		line, rest, found = bytes.Cut(rest, []byte(lineEnd))
-		if len(line) == 0 { // the end of the header, which must be the end of b
-			return h, found && len(rest) == 0 && len(h.host) > 0
+// parseFields reads the fields of a header, and reports whether they may take the fast path.
+func (c *fastConn) parseFields(lines string) bool {
+	r := c.request
+	clear(r.Header)
+	r.Host, r.ContentLength = "", 0
+	c.lines, c.values, c.isSimple = lines, c.values[:0], true
+	for line := range strings.SplitSeq(lines, lineEnd) {
+		name, value, found := strings.Cut(line, ": ")
+		if !found || !consistsOf(name, wire.Unreserved) || !consistsOf(value, isFieldByte) {
+			return false
 		}
-		name, value, colon := bytes.Cut(line, []byte(": "))
-		if !found || !colon || !h.field(string(name), value) {
-			return fastRequest{}, false
-		}
-	}
-}
-
-// field takes a header field, and reports whether the request may still take the fast path.
-func (h *fastRequest) field(name string, value []byte) bool {
-	switch name {
-	case "Host", "host":
-		first := h.host == nil
-		h.host = value
-		return first && allBytes(value, isHostByte)
-	// Accept-Language is missing here: see mayBeBrowser.
-	case "User-Agent", "user-agent", "Accept-Encoding", "accept-encoding":
-		return allBytes(value, isFieldByte)
-	case "Traceparent", "traceparent", "Tracestate", "tracestate": // only loads need them
-		return allBytes(value, isFieldByte)
-	case "Accept", "accept":
-		return string(value) == "*/*" || string(value) == wire.TypeRaw
-	case wire.HeaderTimeout:
-		return string(value) == longestTimeout
-	case "Connection", "connection":
-		return string(value) == "keep-alive"
-	}
-	return false
-}
-
-func allBytes(b []byte, is func(byte) bool) bool {
-	for _, c := range b {
-		if !is(c) {
+		if !c.addField(http.CanonicalHeaderKey(name), strings.Trim(value, " ")) {
 			return false
 		}
 	}
-	return true
+	return r.Host != ""
 }
 
-// isPathByte reports whether net/http leaves this byte of a path as it is.
-func isPathByte(c byte) bool { return wire.Unreserved(c) || c == '%' || c == '/' || c == ':' }
+// parseRequestLine reads the first line of a request into r, and reports whether it may take the
+// fast path.
+func parseRequestLine(r *http.Request, line string) bool {
+	method, rest, _ := strings.Cut(line, " ")
+	target, proto, _ := strings.Cut(rest, " ")
+	isUsual := method == http.MethodGet || method == http.MethodPut || method == http.MethodDelete
+	if !isUsual || proto != r.Proto || !strings.HasPrefix(target, wire.Prefix) {
+		return false
+	}
+	u, err := url.ParseRequestURI(target)
+	r.Method, r.RequestURI, r.URL = method, target, u
+	return err == nil
+}
+
+// addField adds a field to the request, and reports whether that may still take the fast path.
+func (c *fastConn) addField(name, value string) bool {
+	r := c.request
+	ok, isSimple := true, true
+	switch name {
+	case "Host":
+		isFirst := r.Host == ""
+		r.Host = value
+		return isFirst && consistsOf(value, isHostByte)
+	case "Transfer-Encoding", "Expect", "Upgrade", "Pragma": // net/http acts on these
+		return false
+	case "Connection":
+		ok = strings.EqualFold(value, "keep-alive")
+	case "Content-Length":
+		length, err := strconv.ParseUint(value, 10, 63)
+		r.ContentLength = int64(length)
+		ok, isSimple = err == nil, false
+	case "Accept":
+		isSimple = value == "*/*" || value == wire.TypeRaw
+	case wire.HeaderTimeout:
+		isSimple = value == longestTimeout
+	case "Authorization", "User-Agent", "Accept-Encoding", "Accept-Language", "Traceparent", "Tracestate":
+	default:
+		isSimple = false
+	}
+	c.isSimple = c.isSimple && isSimple
+	fields := len(r.Header)
+	c.values = append(c.values, value)
+	r.Header[name] = slices.Clip(c.values[len(c.values)-1:])
+	return ok && len(r.Header) > fields // a field must not be repeated
+}
+
+// consistsOf reports whether s is not empty, and has only bytes of one kind.
+func consistsOf(s string, is func(byte) bool) bool {
+	for i := range len(s) {
+		if !is(s[i]) {
+			return false
+		}
+	}
+	return s != ""
+}
 
 func isHostByte(c byte) bool { return wire.Unreserved(c) || c == ':' || c == '[' || c == ']' }
 

@@ -10,16 +10,15 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/p2pcache/p2pcache/internal/access"
 	"github.com/p2pcache/p2pcache/transport/internal/limits"
 	"github.com/p2pcache/p2pcache/transport/internal/wire"
 )
 
-// serverListener wraps its connections. They count the bytes of headers, and plain ones have the
-// fast path.
+// serverListener gives net/http the TLS connections, and starts the fast path for the others.
 type serverListener struct {
 	net.Listener
 	server *Server
+	ctx    context.Context // for its requests
 }
 
 // acceptPause is how long Accept waits while the kernel lacks memory.
@@ -28,27 +27,65 @@ const acceptPause = 50 * time.Millisecond
 // Accept implements net.Listener. It outlasts a lack of memory, for which net/http would close the
 // port. Other members would take that for the exit of this process.
 func (l serverListener) Accept() (net.Conn, error) {
-	conn, err := l.Listener.Accept()
-	for errors.Is(err, syscall.ENOBUFS) || errors.Is(err, syscall.ENOMEM) {
-		time.Sleep(acceptPause)
-		conn, err = l.Listener.Accept()
-	}
-	if err != nil {
-		return nil, err
-	}
 	s := l.server
-	if secure, ok := conn.(*tls.Conn); ok {
-		return &secureConn{Conn: secure, counter: headerCounter{server: s}}, nil
+	for {
+		conn, err := l.Listener.Accept()
+		if errors.Is(err, syscall.ENOBUFS) || errors.Is(err, syscall.ENOMEM) {
+			time.Sleep(acceptPause)
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		switch conn := conn.(type) {
+		case *tls.Conn:
+			return &secureConn{Conn: conn, counter: headerCounter{server: s}}, nil
+		case interface{ ConnectionState() tls.ConnectionState }:
+			return conn.(net.Conn), nil // another kind of TLS connection: net/http asks it for its state
+		}
+		c := &fastConn{Conn: conn, server: s}
+		s.trackConn(c, http.StateNew)
+		s.serving.Go(func() { c.serve(l.ctx) })
 	}
-	if _, secure := conn.(interface{ ConnectionState() tls.ConnectionState }); secure {
-		return conn, nil // another kind of TLS connection: net/http asks it for its state
+}
+
+// serveByHTTP passes an open connection to net/http. ctx is for its requests.
+func (s *Server) serveByHTTP(ctx context.Context, conn net.Conn) {
+	l := &connListener{conn: conn, ctx: ctx}
+	_ = s.http.Serve(l) // it returns as soon as the connection has its own goroutine
+	if !l.accepted {
+		conn.Close()
 	}
-	c := &fastConn{Conn: conn, server: s, counter: headerCounter{server: s}}
-	c.local = access.IsLocalConn(conn)
-	if s.Cached == nil || s.Groupcached { // an absent Accept means protobuf then
-		c.state = handedOver
+}
+
+// connListener gives an http.Server one connection.
+type connListener struct {
+	conn     net.Conn
+	ctx      context.Context // for its requests
+	accepted bool
+}
+
+// Accept implements net.Listener.
+func (l *connListener) Accept() (net.Conn, error) {
+	if l.accepted {
+		return nil, net.ErrClosed
 	}
-	return c, nil
+	l.accepted = true
+	return l.conn, nil
+}
+
+// Close implements net.Listener.
+func (*connListener) Close() error { return nil }
+
+// Addr implements net.Listener.
+func (l *connListener) Addr() net.Addr { return l.conn.LocalAddr() }
+
+// baseContext returns the context for requests that arrive at l.
+func baseContext(l net.Listener) context.Context {
+	if single, ok := l.(*connListener); ok {
+		return single.ctx
+	}
+	return l.(serverListener).ctx
 }
 
 const (
@@ -113,6 +150,42 @@ func refuseHeader(conn countingConn) {
 	if half, ok := conn.(interface{ CloseWrite() error }); ok && half.CloseWrite() == nil {
 		_, _ = io.Copy(io.Discard, conn)
 	}
+}
+
+// plainConn is a connection that has left the fast path.
+type plainConn struct {
+	net.Conn
+	early   []byte // what the fast path has read, and net/http has not
+	counter headerCounter
+}
+
+func (c *plainConn) headerCounter() *headerCounter { return &c.counter }
+
+// WithoutHTTP returns the connection that c wraps, for an upgrade. The name is one that the
+// connections of another server do not have.
+func (c *plainConn) WithoutHTTP() net.Conn { return c.Conn }
+
+// Read implements net.Conn.
+func (c *plainConn) Read(b []byte) (int, error) {
+	if n := copy(b, c.early); n > 0 {
+		c.early = c.early[n:]
+		return c.counter.count(c, n)
+	}
+	c.early = nil
+	n, err := c.Conn.Read(b)
+	if err != nil {
+		return n, err
+	}
+	return c.counter.count(c, n)
+}
+
+// CloseWrite lets net/http close one direction only, so that a client whose body was refused can
+// still read the reply.
+func (c *plainConn) CloseWrite() error {
+	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
+		return half.CloseWrite()
+	}
+	return nil
 }
 
 // secureConn is a TLS connection that net/http serves.

@@ -3,6 +3,7 @@ package plainhttp_test
 import (
 	"bufio"
 	"context"
+	"errors"
 	"io"
 	"net"
 	"net/http"
@@ -93,4 +94,18 @@ func TestAStreamEndsAtTheSendersDeadline(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestAStreamThatIsCutShortEndsItsConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		began := time.Now()
+		reply := getFrom(t, func(w http.ResponseWriter, _ *http.Request) (ok transport.Response) {
+			w.Header().Set("Content-Length", "2")
+			io.WriteString(w, "a")
+			return ok
+		}, "")
+		if _, err := io.ReadAll(reply.Body); !errors.Is(err, io.ErrUnexpectedEOF) || time.Since(began) > 0 {
+			t.Errorf("got %v after %v", err, time.Since(began))
+		}
+	})
 }

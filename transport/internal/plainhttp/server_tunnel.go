@@ -1,7 +1,6 @@
 package plainhttp
 
 import (
-	"context"
 	"errors"
 	"io"
 	"net"
@@ -37,11 +36,7 @@ func (s *Server) serveTunnel(w http.ResponseWriter, r *http.Request) *wire.Respo
 	if auth.IsClientsOnly(r) {
 		ctx = auth.WithClientsOnly(ctx)
 	}
-	l := &tunnelListener{tunnel: t, ctx: ctx}
-	_ = s.http.Serve(l) // it returns as soon as the tunnel has its own goroutine
-	if !l.accepted {
-		conn.Close()
-	}
+	s.serveByHTTP(ctx, t)
 	return nil
 }
 
@@ -89,28 +84,6 @@ func (t *tunnel) Write(b []byte) (int, error) {
 	}
 	return t.secure.Write(b)
 }
-
-// tunnelListener gives an http.Server one tunnel.
-type tunnelListener struct {
-	tunnel   *tunnel
-	ctx      context.Context // for the tunnel's requests
-	accepted bool
-}
-
-// Accept implements net.Listener.
-func (l *tunnelListener) Accept() (net.Conn, error) {
-	if l.accepted {
-		return nil, net.ErrClosed
-	}
-	l.accepted = true
-	return l.tunnel, nil
-}
-
-// Close implements net.Listener.
-func (*tunnelListener) Close() error { return nil }
-
-// Addr implements net.Listener.
-func (l *tunnelListener) Addr() net.Addr { return l.tunnel.LocalAddr() }
 
 // endRevokedTunnel makes r the last request of its tunnel, if that was opened with a key that is no
 // longer accepted. Each request has its own signature, so a rotation need not fail it.

@@ -1,0 +1,201 @@
+package plainhttp
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strconv"
+	"sync"
+	"time"
+)
+
+// watchAfter is how long a request on the fast path may take before a goroutine waits for the end
+// of its connection. Most requests are answered sooner, and need none.
+const watchAfter = 10 * time.Millisecond
+
+var errLastReply = errors.New("the connection cannot carry another request")
+
+// exchange is the body of a request on the fast path, and its http.ResponseWriter. It buffers only
+// the header of the reply, which goes out with the first Write.
+type exchange struct {
+	*fastConn
+	cancel context.CancelFunc // ends the request's context
+	unread int64              // bytes of the request's body
+
+	watch   *time.Timer    // nil while the body is being read
+	watched sync.WaitGroup // the timer's goroutine
+
+	header http.Header
+	status int   // 0 until WriteHeader
+	isSent bool  // the header is sent
+	unsent int64 // bytes of the reply's body; negative if it is chunked
+	isLast bool  // the connection ends after the reply
+	err    error // of the first write that has failed
+}
+
+// callHandler answers the current request with Server.ServeHTTP. After an error, the connection
+// must end.
+func (c *fastConn) callHandler() error {
+	c.server.trackConn(c, http.StateActive)
+	ctx, cancel := context.WithCancel(c.request.Context())
+	defer cancel()
+	r := c.request.WithContext(ctx)
+	c.request.Header, c.lines, c.values = http.Header{}, "", nil // handlers may keep r
+	c.renewedAt = time.Time{}
+	e := &exchange{fastConn: c, cancel: cancel, unread: r.ContentLength, header: http.Header{}}
+	defer e.stopWatching()
+	r.Body = io.NopCloser(e)
+	if e.unread == 0 {
+		r.Body = http.NoBody
+		e.startWatching()
+	}
+	giveReplyTime(e)
+	c.server.ServeHTTP(e, r)
+	return e.finish()
+}
+
+// Read reads the request's body.
+func (e *exchange) Read(b []byte) (int, error) {
+	if e.unread == 0 {
+		return 0, io.EOF
+	}
+	n, err := e.in.Read(b[:min(int64(len(b)), e.unread)])
+	e.unread -= int64(n)
+	switch {
+	case e.unread == 0:
+		e.startWatching()
+		return n, io.EOF
+	case errors.Is(err, io.EOF):
+		return n, io.ErrUnexpectedEOF
+	}
+	return n, err
+}
+
+// startWatching makes the end of the connection end the request's context.
+func (e *exchange) startWatching() {
+	_ = e.SetReadDeadline(time.Time{}) // if this fails, so does reading
+	e.watched.Add(1)
+	e.watch = time.AfterFunc(watchAfter, func() {
+		defer e.watched.Done()
+		if _, err := e.in.Peek(1); err != nil {
+			e.cancel()
+		}
+	})
+}
+
+func (e *exchange) stopWatching() {
+	if e.watch != nil && !e.watch.Stop() {
+		e.StopReading()
+		e.watched.Wait()
+	}
+}
+
+// Header implements http.ResponseWriter.
+func (e *exchange) Header() http.Header { return e.header }
+
+// WriteHeader implements http.ResponseWriter. It drops informational replies.
+func (e *exchange) WriteHeader(status int) {
+	if e.status == 0 && status >= http.StatusOK {
+		e.status = status
+	}
+}
+
+// Write implements http.ResponseWriter.
+func (e *exchange) Write(b []byte) (int, error) {
+	m := replies.Get().(*replyMemory)
+	defer replies.Put(m)
+	m.text = e.appendHeader(m.text[:0])
+	var end []byte
+	switch {
+	case e.unsent < 0 && len(b) > 0:
+		m.text, end = fmt.Appendf(m.text, "%x\r\n", len(b)), []byte(lineEnd)
+	case e.unsent >= int64(len(b)):
+		e.unsent -= int64(len(b))
+	case len(b) > 0:
+		e.send(m.text)
+		return 0, http.ErrContentLength
+	}
+	if len(b) > maxFastValue {
+		e.send(m.text, b, end)
+	} else {
+		m.text = append(append(m.text, b...), end...)
+		e.send(m.text)
+	}
+	if e.err != nil {
+		return 0, e.err
+	}
+	return len(b), nil
+}
+
+// send writes the parts. A failure ends the request's context, as with net/http.
+func (e *exchange) send(parts ...[]byte) {
+	for _, part := range parts {
+		if e.err == nil && len(part) > 0 {
+			e.err = e.write(part)
+		}
+	}
+	if e.err != nil {
+		e.cancel()
+	}
+}
+
+// Flush implements http.Flusher.
+func (e *exchange) Flush() { _, _ = e.Write(nil) } // finish returns the error
+
+// finish completes the reply. After an error, the connection must end.
+func (e *exchange) finish() error {
+	e.Flush()
+	if e.unsent < 0 {
+		e.send([]byte("0\r\n\r\n"))
+	}
+	if e.isLast || e.unsent > 0 { // only the end of the connection tells that a body is cut short
+		return errLastReply
+	}
+	return e.err
+}
+
+// appendHeader appends the header of the reply, unless that is sent already.
+func (e *exchange) appendHeader(b []byte) []byte {
+	if e.isSent {
+		return b
+	}
+	e.isSent = true
+	e.WriteHeader(http.StatusOK)
+	length, err := strconv.ParseUint(e.header.Get("Content-Length"), 10, 63)
+	switch {
+	case e.status == http.StatusNoContent, e.status == http.StatusNotModified:
+	case err == nil:
+		e.unsent = int64(length)
+	default:
+		e.unsent = -1
+		e.header.Set("Transfer-Encoding", "chunked")
+	}
+	e.isLast = e.unread > 0 || e.header.Get("Connection") == "close" || e.server.conns.IsClosed()
+	if e.isLast {
+		e.header.Set("Connection", "close")
+	}
+	text := bytes.NewBuffer(appendStatus(b, e.status))
+	_ = e.header.Write(text) // a Buffer does not fail
+	return endHeader(text.Bytes(), time.Now())
+}
+
+// replyMemory is reusable memory for a reply.
+type replyMemory struct{ values, text []byte }
+
+var replies = sync.Pool{New: func() any { return new(replyMemory) }}
+
+// appendStatus appends the first line of a reply.
+func appendStatus(b []byte, status int) []byte {
+	b = strconv.AppendInt(append(b, "HTTP/1.1 "...), int64(status), 10)
+	b = append(append(b, ' '), http.StatusText(status)...)
+	return append(b, lineEnd...)
+}
+
+// endHeader appends the date of a reply, and the empty line.
+func endHeader(b []byte, now time.Time) []byte {
+	b = now.UTC().AppendFormat(append(b, "Date: "...), http.TimeFormat)
+	return append(b, lineEnd+lineEnd...)
+}
