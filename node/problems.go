@@ -358,7 +358,7 @@ func linkProblems(s *Stats) (problems []Problem) {
 func zoneProblems(groups []GroupStats) (problems []Problem) {
 	names, loads := make(map[string][]string), make(map[string]float64)
 	for i := range groups {
-		for _, z := range hook.Of(groups[i]).SmallZones {
+		for _, z := range hook.Of(&groups[i]).SmallZones {
 			names[z.Zone] = append(names[z.Zone], groups[i].Name)
 			loads[z.Zone] = max(loads[z.Zone], z.Load)
 		}

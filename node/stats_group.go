@@ -100,7 +100,10 @@ type GroupStats struct {
 }
 
 // Stats returns a snapshot of the group's counters on this node.
-func (g *Group) Stats() GroupStats {
+func (g *Group) Stats() GroupStats { return g.stats(nil) }
+
+// stats is Stats. Unless empty is nil, all empty histograms have it as their buckets.
+func (g *Group) stats(empty []Bucket) GroupStats {
 	c, held := &g.meter, g.store.Raw.Stats()
 	gets := c // has the Gets and the loads
 	if g.options.Hidden.Gets {
@@ -120,9 +123,9 @@ func (g *Group) Stats() GroupStats {
 		MaxBytes:          g.store.Raw.MaxBytes(),
 		Times:             g.shownTimes(),
 		GetSeconds:        make(map[Source]Histogram, len(sources)),
-		OriginLoadSeconds: histogramOf(&gets.LoadSeconds),
+		OriginLoadSeconds: histogramOf(&gets.LoadSeconds, empty),
 		WriteErrors:       c.WriteErrors.Load(),
-		WriteSeconds:      histogramOf(&c.WriteSeconds),
+		WriteSeconds:      histogramOf(&c.WriteSeconds, empty),
 	}
 	if g.options.Local {
 		s.Owned.Entries, s.Owned.Bytes, s.Evictions = g.options.Own.Usage()
@@ -146,7 +149,7 @@ func (g *Group) Stats() GroupStats {
 	for i, name := range sources {
 		s.Gets[name] += gets.Gets(keystate.Source(i))
 		if keystate.Source(i) != keystate.FromPeerLoad {
-			s.GetSeconds[name] = histogramOf(&gets.GetSeconds[i])
+			s.GetSeconds[name] = histogramOf(gets.GetSeconds(keystate.Source(i)), empty)
 		}
 	}
 	return s
@@ -201,8 +204,11 @@ type Bucket struct {
 	Count uint64
 }
 
-func histogramOf(h *meter.Histogram) Histogram {
+func histogramOf(h *meter.Histogram, empty []Bucket) Histogram {
 	count, sum, upTo := h.Snapshot()
+	if count == 0 && empty != nil {
+		return Histogram{Buckets: empty}
+	}
 	buckets := make([]Bucket, len(upTo))
 	for i, n := range upTo {
 		buckets[i] = Bucket{UpTo: meter.Bounds[i], Count: n}

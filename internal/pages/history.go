@@ -99,7 +99,19 @@ func minusFailures(now, before map[node.FailureCause]uint64) map[node.FailureCau
 	return plusFailures(since)
 }
 
+// plusDurations adds h to the buckets of a step. Most histograms of most groups are empty.
+func plusDurations(buckets []uint64, h node.Histogram) []uint64 {
+	if h.Count == 0 && len(buckets) > 0 {
+		return buckets
+	}
+	return plus(buckets, histogram(h).Buckets)
+}
+
+// plus returns the sums of buckets. The result may be a itself.
 func plus(a, b []uint64) []uint64 {
+	if len(b) == 0 && a != nil {
+		return a
+	}
 	return Histogram{Buckets: a}.Plus(Histogram{Buckets: b}).Buckets
 }
 
@@ -109,21 +121,22 @@ func minus(a, b []uint64) []uint64 {
 
 // countersOf returns what the groups of a node have counted since they were made.
 func countersOf(s node.Stats) (total Step) {
-	for _, g := range s.Groups {
+	for i := range s.Groups {
+		g := &s.Groups[i]
 		one := Step{
 			Local: g.Gets[node.SourceLocal], Hot: g.Gets[node.SourceHot], Stale: g.Gets[node.SourceStale],
 			Peer: g.Gets[node.SourcePeer], PeerLoads: g.PeerLoads, Origin: g.Gets[node.SourceOrigin],
 			OriginLoads: g.OriginLoads, OriginErrors: g.OriginErrors, FailedGets: g.FailedGets,
 			Writes: g.Writes, WriteErrors: g.WriteErrors,
 			Revocations: g.Revocations, LeaseWaits: g.LeaseWaits,
-			WriteSeconds: histogram(g.WriteSeconds).Buckets,
 		}
 		if d := hook.Of(g).Downloads; d != nil {
 			one.DownloadErrors = d.Failures
 		}
 		for _, h := range g.GetSeconds {
-			one.add(Step{GetSeconds: histogram(h).Buckets})
+			total.GetSeconds = plusDurations(total.GetSeconds, h)
 		}
+		total.WriteSeconds = plusDurations(total.WriteSeconds, g.WriteSeconds)
 		total.add(one)
 	}
 	return total

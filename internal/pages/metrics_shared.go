@@ -7,7 +7,7 @@ import (
 )
 
 // maxScrapedStats is how many results of Node.Stats the running scrapes may keep in memory. Each
-// takes about 4 kB per group.
+// takes 1.5 to 4 kB per group.
 const maxScrapedStats = 3
 
 // scrapedStats hands out the counters for scrapes. Above maxScrapedStats, scrapes share the newest

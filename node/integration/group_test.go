@@ -324,8 +324,13 @@ func TestAnUnusedGroupTakesLittleMemory(t *testing.T) {
 		}
 	}
 	runtime.ReadMemStats(&after)
-	if each := (after.TotalAlloc - before.TotalAlloc) / groups; each > 48<<10 {
+	if each := (after.TotalAlloc - before.TotalAlloc) / groups; each > 19<<10 {
 		t.Errorf("a group of 64 MiB that holds nothing takes %d bytes", each)
+	}
+	n.Stats()
+	runtime.ReadMemStats(&before)
+	if each := (before.TotalAlloc - after.TotalAlloc) / groups; each > 6<<10 {
+		t.Errorf("its statistics take %d bytes", each)
 	}
 }
 

@@ -12,6 +12,7 @@
 package meter
 
 import (
+	"cmp"
 	"math/bits"
 	"slices"
 	"sync/atomic"
@@ -27,10 +28,8 @@ type Counters struct {
 	name     string
 	top      *TopKeys
 	lookUp   func(key string)
-	sampling sampling // read by each hit, so it must not share a cache line with the gets field
-
-	// GetSeconds has the latencies of Gets by source. FromPeerLoad is counted under FromPeer.
-	GetSeconds [keystate.NumSources]Histogram
+	sampling sampling
+	cells    atomic.Pointer[getCells] // nil until the first Get: a node may have thousands of groups
 
 	LoadSeconds, WriteSeconds Histogram
 	LoadErrors, WriteErrors   atomic.Uint64
@@ -41,9 +40,26 @@ type Counters struct {
 	failures [NumFailureCauses]atomic.Uint64
 
 	Causes [NumCauses]atomic.Uint64 // only with inner.Options.CountsOwnGets
+}
 
-	gets   stripes // Gets by local callers and by clients, but not by peers
-	served stripes // Gets answered to peers, all under FromPeer
+// getCells are the counters of Gets that have not failed.
+type getCells struct {
+	gets    stripes // Gets by local callers and by clients, but not by peers
+	served  stripes // Gets answered to peers, all under FromPeer
+	seconds [keystate.NumSources]Histogram
+}
+
+// noGets stands for the cells of all groups without Gets. It is never changed.
+var noGets getCells
+
+func (c *Counters) toRead() *getCells { return cmp.Or(c.cells.Load(), &noGets) }
+
+func (c *Counters) toCount() *getCells {
+	if cells := c.cells.Load(); cells != nil {
+		return cells
+	}
+	c.cells.CompareAndSwap(nil, new(getCells))
+	return c.cells.Load()
 }
 
 // Init prepares the counters of a group, whose keys are counted in top. lookUp is called for a
@@ -64,7 +80,7 @@ func (c *Counters) Init(name string, top *TopKeys, lookUp func(key string)) {
 
 // CountHit counts a Get that the store has answered.
 func (c *Counters) CountHit(from keystate.Source, key string) {
-	if c.sampling.picks(c.gets.add(from, 1)) {
+	if c.sampling.picks(c.toCount().gets.add(from, 1)) {
 		c.sampleHit(from, key)
 	}
 }
@@ -75,7 +91,7 @@ func (c *Counters) sampleHit(from keystate.Source, key string) {
 	started := time.Now()
 	c.lookUp(key)
 	weight := c.sampling.weight()
-	c.GetSeconds[from].observe(time.Since(started), weight)
+	c.toCount().seconds[from].observe(time.Since(started), weight)
 	c.top.Add(Key{c.name, key}, weight)
 }
 
@@ -116,11 +132,11 @@ func (c *Counters) Failures(cause FailureCause) uint64 { return c.failures[cause
 
 // addMisses counts n misses of equal latency, and returns the first one's sequence number.
 func (c *Counters) addMisses(from keystate.Source, n uint64, took time.Duration) (first uint64) {
-	last := c.gets.add(from, n)
+	last := c.toCount().gets.add(from, n)
 	if from == keystate.FromPeerLoad {
 		from = keystate.FromPeer
 	}
-	c.GetSeconds[from].observe(took, n)
+	c.toCount().seconds[from].observe(took, n)
 	return last - n + 1
 }
 
@@ -132,13 +148,16 @@ func (c *Counters) sampleKey(number uint64, key string) {
 }
 
 // Gets returns the number of Gets that were answered from a source.
-func (c *Counters) Gets(from keystate.Source) uint64 { return c.gets.sum(from) }
+func (c *Counters) Gets(from keystate.Source) uint64 { return c.toRead().gets.sum(from) }
+
+// GetSeconds returns the latencies of Gets from a source. FromPeerLoad is counted under FromPeer.
+func (c *Counters) GetSeconds(from keystate.Source) *Histogram { return &c.toRead().seconds[from] }
 
 // CountServed counts Gets that were answered to peers.
-func (c *Counters) CountServed(gets int) { c.served.add(keystate.FromPeer, uint64(gets)) }
+func (c *Counters) CountServed(gets int) { c.toCount().served.add(keystate.FromPeer, uint64(gets)) }
 
 // Served returns the sum of all calls of CountServed.
-func (c *Counters) Served() uint64 { return c.served.sum(keystate.FromPeer) }
+func (c *Counters) Served() uint64 { return c.toRead().served.sum(keystate.FromPeer) }
 
 // Load counts a call of the Loader.
 func (c *Counters) Load(took time.Duration, failed bool) {

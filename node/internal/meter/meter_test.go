@@ -22,7 +22,7 @@ func TestSamplesStandForAllHits(t *testing.T) {
 		return lookups
 	}
 	samples := hit("frequent", 200_000)
-	if timed, _, _ := c.GetSeconds[keystate.FromLocal].Snapshot(); samples > 4000 || timed < 190_000 || timed > 210_000 {
+	if timed, _, _ := c.GetSeconds(keystate.FromLocal).Snapshot(); samples > 4000 || timed < 190_000 || timed > 210_000 {
 		t.Errorf("%d samples stand for %d of 200,000 hits", samples, timed)
 	}
 	for range 30 {
@@ -39,7 +39,7 @@ func TestGroupTimesAPeersLoadAsAGetFromThePeer(t *testing.T) {
 	c.CountMiss(keystate.FromPeerLoad, "a", time.Millisecond)
 	fetched := keystate.Outcome{Answer: keystate.Answer{From: keystate.FromPeer}}
 	c.CountMisses([]string{"b", "c", "d"}, []keystate.Outcome{fetched, {}, fetched}, []int{0, 2}, time.Minute)
-	count, sum, upTo := c.GetSeconds[keystate.FromPeer].Snapshot()
+	count, sum, upTo := c.GetSeconds(keystate.FromPeer).Snapshot()
 	at := slices.Index(meter.Bounds[:], time.Millisecond)
 	if c.Gets(keystate.FromPeerLoad) != 1 || count != 3 || sum != 2*time.Minute+time.Millisecond || upTo[at-1] != 0 || upTo[at] != 1 || upTo[len(upTo)-1] != 1 {
 		t.Errorf("%d Gets took %v: %v", count, sum, upTo)
