@@ -20,8 +20,12 @@ var (
 	}
 )
 
+// manyGroups is the number of groups above which empty histograms are left out. They would be six
+// of seven series of an unused group.
+const manyGroups = 100
+
 func (m *reporter) groups(all []node.GroupStats) {
-	m.distinctInput = true
+	m.distinctInput, m.omitsEmpty = true, len(all) > manyGroups
 	for _, report := range groupMetrics {
 		for i := range all {
 			report(m, &all[i])

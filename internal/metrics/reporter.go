@@ -16,6 +16,8 @@ type reporter struct {
 	// distinctInput is true while the caller passes no series twice. Only replaced bytes can then
 	// cause a duplicate, so seen need not grow with the number of groups.
 	distinctInput bool
+
+	omitsEmpty bool // histograms without observations are left out: see manyGroups
 }
 
 // series identifies a series by its metric and its joined labels.
@@ -71,6 +73,9 @@ func (m *reporter) flag(d *Desc, on bool, labels ...string) {
 }
 
 func (m *reporter) histogram(d *Desc, h node.Histogram, labels ...string) {
+	if h.Count == 0 && m.omitsEmpty {
+		return
+	}
 	if m.begin(d, labels) {
 		m.out.Histogram(d, h, m.labels...)
 	}

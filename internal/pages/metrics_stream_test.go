@@ -67,6 +67,21 @@ func TestAScrapeAllocatesFarLessThanItSends(t *testing.T) {
 	}
 }
 
+func TestUnusedGroupsAmongManyHaveNoHistograms(t *testing.T) {
+	n := withGroups(t, 101)
+	g, _ := n.Group("group-0")
+	if err := g.Set(t.Context(), "k", node.Value{}); err != nil {
+		t.Fatal(err)
+	}
+	text := ours(t, show(t, pages.Config{}, edited{edit: func(s *node.Stats) { s.Groups = n.Stats().Groups }}))
+	if got := strings.Count(text, "_seconds_count{"); got != 1 {
+		t.Errorf("got %d histograms, want only that of the write", got)
+	}
+	if want := `p2pcache_writes_total{group="group-1"} 0`; !strings.Contains(text, want) {
+		t.Errorf("%s is missing", want)
+	}
+}
+
 func TestStalledScrapesShareTheirCountersAndDelayNobody(t *testing.T) {
 	var reads atomic.Int64
 	p := show(t, pages.Config{}, edited{edit: func(s *node.Stats) { s.Members = int(reads.Add(1)) }})
