@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"regexp"
+	"strconv"
 	"strings"
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/sanitize"
@@ -87,6 +88,9 @@ func bare(validator string) string {
 func partOf(reply *http.Response) part {
 	told := strings.ToLower(reply.Header.Get("Content-Range"))
 	whole := part{length: reply.ContentLength, size: reply.ContentLength}
+	if told == "" && reply.StatusCode == http.StatusOK { // Sscanf is slow to fail
+		return whole
+	}
 	p, last := part{ranged: true, size: -1}, int64(-1)
 	fields, _ := fmt.Sscanf(strings.Replace(told, "=", " ", 1), "bytes %d-%d/%d", &p.first, &last, &p.size)
 	p.length = last + 1 - p.first
@@ -103,8 +107,9 @@ func partOf(reply *http.Response) part {
 
 // answers reports whether a part is what a request has asked for.
 func (p part) answers(req *http.Request) bool {
-	var first int64
-	if _, err := fmt.Sscanf(req.Header.Get("Range"), "bytes=%d-", &first); err != nil {
+	from, _, _ := strings.Cut(strings.TrimPrefix(req.Header.Get("Range"), "bytes="), "-")
+	first, err := strconv.ParseInt(from, 10, 64)
+	if err != nil {
 		return p.isWhole()
 	}
 	return !p.ranged || p.first <= first && first < p.first+p.length

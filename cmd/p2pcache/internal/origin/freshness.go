@@ -39,10 +39,15 @@ type exchange struct {
 	header      http.Header
 	control     directives // those of the header
 	asked, read time.Time  // when it was asked for, and when it had arrived
+	date        time.Time  // when it was made; without a valid Date, when it had arrived
 }
 
 func newExchange(h http.Header, asked, read time.Time) exchange {
-	return exchange{h, directivesOf(h), asked, read}
+	date, ok := parseDate(h.Get("Date"))
+	if !ok {
+		date = read
+	}
+	return exchange{h, directivesOf(h), asked, read, date}
 }
 
 // freshness returns how long the reply may still be used. heuristic is the part of a value's age
@@ -102,7 +107,7 @@ func (e exchange) lifetime(names ...string) (time.Duration, bool) {
 		return 0, true
 	}
 	// Dates may be so far apart that further calculations would overflow.
-	return min(max(0, expires.Sub(e.date())), maxDeltaSeconds*time.Second), true
+	return min(max(0, expires.Sub(e.date)), maxDeltaSeconds*time.Second), true
 }
 
 // guessedLifetime returns a part of the time since the value was last changed.
@@ -111,7 +116,7 @@ func (e exchange) guessedLifetime(part float64) (time.Duration, bool) {
 	if part == 0 || !ok {
 		return 0, false
 	}
-	age := max(0, e.date().Sub(changed))
+	age := max(0, e.date.Sub(changed))
 	return time.Duration(min(part*float64(age), float64(maxHeuristic))), true
 }
 
@@ -125,19 +130,14 @@ func parseDate(text string) (time.Time, bool) {
 // as those that end with UTC or +0000, because a change must not go unnoticed for its spelling.
 func (e exchange) lastModified() (time.Time, bool) {
 	text := e.header.Get("Last-Modified")
+	if text == "" { // each parser is slow to fail
+		return time.Time{}, false
+	}
 	if changed, ok := parseDate(text); ok {
 		return changed, true
 	}
 	changed, err := mail.ParseDate(text)
 	return changed.UTC(), err == nil
-}
-
-// date returns when the reply was made. Without a valid Date, that is when it arrived.
-func (e exchange) date() time.Time {
-	if date, ok := parseDate(e.header.Get("Date")); ok {
-		return date
-	}
-	return e.read
 }
 
 // age returns for how long the reply has existed, in whole seconds (RFC 9111, section 4.2.3). Other
@@ -147,7 +147,7 @@ func (e exchange) age() time.Duration {
 	told, _ := seconds(strings.TrimSpace(first))
 	sinceAsked := time.Duration(told)*time.Second + e.read.Sub(e.asked)
 	// The reply may be from the end of the second that Date names.
-	sinceDate := e.read.Sub(e.date().Add(time.Second))
+	sinceDate := e.read.Sub(e.date.Add(time.Second))
 	return max(sinceAsked, sinceDate).Truncate(time.Second)
 }
 

@@ -44,7 +44,7 @@ func (s *httpStat) describe(a answer, scope redirectTarget) objects.Info {
 		info.Header.Set("Etag", extendETag(tag, scope.digest()))
 	}
 	changed, _ := a.lastModified()
-	if scope == (redirectTarget{}) && !changed.After(a.date()) {
+	if scope == (redirectTarget{}) && !changed.After(a.date) {
 		info.ModTime = changed
 	}
 	return info
@@ -62,7 +62,7 @@ func extendETag(tag, suffix string) string {
 // setPolicy sets the fields that tell clients how they may use the object of an answer.
 func (s *httpStat) setPolicy(h http.Header, a answer) {
 	copyFields(h, a.Header, policyFields...)
-	h.Set("Date", a.date().UTC().Format(http.TimeFormat))
+	h.Set("Date", a.date.UTC().Format(http.TimeFormat))
 	h.Set("Age", strconv.FormatInt(int64(min(a.age()/time.Second, maxDeltaSeconds)), 10))
 	c := s.chainOf(a.Response, a.exchange)
 	if len(c) == 1 {

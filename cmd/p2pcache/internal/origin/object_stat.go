@@ -42,7 +42,7 @@ func (h httpObjects) Stat(ctx context.Context, key string) (objects.Info, error)
 	s := httpStat{httpObjects: h, key: key, source: fmt.Sprintf("%016x", xxhash.Sum64String(target))} // the URL may hold a password
 	s.previous, _ = objects.Previous(ctx)
 	if v := s.previous.Version; s.previous.Header.Get(sourceField) == s.source && v != "" && v == validatorsIn(v) {
-		s.held = exchange{header: s.previous.Header, read: time.Now()}.keptFields()
+		s.held = newExchange(s.previous.Header, time.Time{}, time.Now()).keptFields()
 	}
 	err := s.run(ctx)
 	if errors.Is(err, objects.ErrDoesNotFit) && s.mayFit && sleep(ctx, minAgeOfChange) {

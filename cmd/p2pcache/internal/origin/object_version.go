@@ -83,7 +83,7 @@ func (a answer) target() redirectTarget {
 	if !wasRedirected(a.Response) {
 		return redirectTarget{}
 	}
-	return newTarget(a.Request.URL, a.date())
+	return newTarget(a.Request.URL, a.date)
 }
 
 func (a answer) pin(t redirectTarget) string { return pinPrefix + t.digest() + " " + a.identity() }

@@ -150,7 +150,7 @@ func retryAfter(reply *http.Response) time.Duration {
 		return min(time.Duration(n)*time.Second, maxPause)
 	}
 	if at, ok := parseDate(text); ok {
-		return min(at.Sub(exchange{header: reply.Header, read: time.Now()}.date()), maxPause)
+		return min(at.Sub(newExchange(reply.Header, time.Time{}, time.Now()).date), maxPause)
 	}
 	return 0
 }

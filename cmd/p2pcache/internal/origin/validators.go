@@ -39,7 +39,7 @@ func (e exchange) validators() (v validators, ok bool) {
 func (e exchange) keptFields() (v validators) {
 	changed, _ := e.lastModified()
 	for i, name := range keptFields {
-		if name != "Last-Modified" || !changed.After(e.date()) {
+		if name != "Last-Modified" || !changed.After(e.date) {
 			v[i] = strings.Join(e.header[name], ", ")
 		}
 	}
@@ -54,7 +54,7 @@ func (e exchange) justChanged() bool {
 		margin = maxClockSkew
 	}
 	changed, ok := e.lastModified()
-	return ok && e.date().Sub(changed).Abs() < margin
+	return ok && e.date.Sub(changed).Abs() < margin
 }
 
 // size returns the length of all fields.
