@@ -29,11 +29,10 @@ type exchange struct {
 	watched sync.WaitGroup // the timer's goroutine
 
 	header http.Header
-	status int   // 0 until WriteHeader
-	isSent bool  // the header is sent
-	unsent int64 // bytes of the reply's body; negative if it is chunked
-	isLast bool  // the connection ends after the reply
-	err    error // of the first write that has failed
+	reply  *fields // what is yet to be sent; nil until WriteHeader
+	unsent int64   // bytes of the reply's body; negative if it is chunked
+	isLast bool    // the connection ends after the reply
+	err    error   // of the first write that has failed
 }
 
 // callHandler answers the current request with Server.ServeHTTP. After an error, the connection
@@ -57,7 +56,8 @@ func (c *fastConn) callHandler() error {
 	return e.finish()
 }
 
-// Read reads the request's body.
+// Read reads the request's body. It returns io.EOF with the last bytes, because the connection is
+// watched from then on.
 func (e *exchange) Read(b []byte) (int, error) {
 	if e.unread == 0 {
 		return 0, io.EOF
@@ -98,32 +98,48 @@ func (e *exchange) Header() http.Header { return e.header }
 
 // WriteHeader implements http.ResponseWriter. It drops informational replies.
 func (e *exchange) WriteHeader(status int) {
-	if e.status == 0 && status >= http.StatusOK {
-		e.status = status
+	if e.reply != nil || status < http.StatusOK {
+		return
 	}
+	length, err := strconv.ParseUint(e.header.Get("Content-Length"), 10, 63)
+	switch {
+	case status == http.StatusNoContent, status == http.StatusNotModified:
+	case err == nil:
+		e.unsent = int64(length)
+	default:
+		e.unsent = -1
+		e.header.Set("Transfer-Encoding", "chunked")
+	}
+	e.isLast = e.unread > 0 || e.header.Get("Connection") == "close" || e.server.conns.IsClosed()
+	if e.isLast {
+		e.header.Set("Connection", "close")
+	}
+	e.reply = replies.Get().(*fields)
+	text := bytes.NewBuffer(e.reply.text[:0])
+	fmt.Fprintf(text, "HTTP/1.1 %d %s\r\n", status, http.StatusText(status))
+	_ = e.header.Write(text) // a Buffer does not fail
+	e.reply.text = endHeader(text.Bytes(), time.Now())
 }
 
 // Write implements http.ResponseWriter.
 func (e *exchange) Write(b []byte) (int, error) {
-	m := replies.Get().(*replyMemory)
-	defer replies.Put(m)
-	m.text = e.appendHeader(m.text[:0])
-	var end []byte
+	e.WriteHeader(http.StatusOK)
+	text, end := e.reply.text, []byte(nil)
 	switch {
 	case e.unsent < 0 && len(b) > 0:
-		m.text, end = fmt.Appendf(m.text, "%x\r\n", len(b)), []byte(lineEnd)
+		text, end = fmt.Appendf(text, "%x\r\n", len(b)), []byte(lineEnd)
 	case e.unsent >= int64(len(b)):
 		e.unsent -= int64(len(b))
 	case len(b) > 0:
-		e.send(m.text)
 		return 0, http.ErrContentLength
 	}
 	if len(b) > maxFastValue {
-		e.send(m.text, b, end)
+		e.send(text, b, end)
 	} else {
-		m.text = append(append(m.text, b...), end...)
-		e.send(m.text)
+		text = append(append(text, b...), end...)
+		e.send(text)
 	}
+	e.reply.text = text[:0]
 	if e.err != nil {
 		return 0, e.err
 	}
@@ -148,6 +164,7 @@ func (e *exchange) Flush() { _, _ = e.Write(nil) } // finish returns the error
 // finish completes the reply. After an error, the connection must end.
 func (e *exchange) finish() error {
 	e.Flush()
+	replies.Put(e.reply)
 	if e.unsent < 0 {
 		e.send([]byte("0\r\n\r\n"))
 	}
@@ -157,42 +174,8 @@ func (e *exchange) finish() error {
 	return e.err
 }
 
-// appendHeader appends the header of the reply, unless that is sent already.
-func (e *exchange) appendHeader(b []byte) []byte {
-	if e.isSent {
-		return b
-	}
-	e.isSent = true
-	e.WriteHeader(http.StatusOK)
-	length, err := strconv.ParseUint(e.header.Get("Content-Length"), 10, 63)
-	switch {
-	case e.status == http.StatusNoContent, e.status == http.StatusNotModified:
-	case err == nil:
-		e.unsent = int64(length)
-	default:
-		e.unsent = -1
-		e.header.Set("Transfer-Encoding", "chunked")
-	}
-	e.isLast = e.unread > 0 || e.header.Get("Connection") == "close" || e.server.conns.IsClosed()
-	if e.isLast {
-		e.header.Set("Connection", "close")
-	}
-	text := bytes.NewBuffer(appendStatus(b, e.status))
-	_ = e.header.Write(text) // a Buffer does not fail
-	return endHeader(text.Bytes(), time.Now())
-}
-
-// replyMemory is reusable memory for a reply.
-type replyMemory struct{ values, text []byte }
-
-var replies = sync.Pool{New: func() any { return new(replyMemory) }}
-
-// appendStatus appends the first line of a reply.
-func appendStatus(b []byte, status int) []byte {
-	b = strconv.AppendInt(append(b, "HTTP/1.1 "...), int64(status), 10)
-	b = append(append(b, ' '), http.StatusText(status)...)
-	return append(b, lineEnd...)
-}
+// replies has memory for the text of replies.
+var replies = sync.Pool{New: func() any { return new(fields) }}
 
 // endHeader appends the date of a reply, and the empty line.
 func endHeader(b []byte, now time.Time) []byte {

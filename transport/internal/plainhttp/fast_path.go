@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"io"
 	"net"
 	"net/http"
 	"net/url"
@@ -68,7 +69,8 @@ func (c *fastConn) serve(ctx context.Context) {
 		c.Close()
 		return
 	}
-	s.serveByHTTP(ctx, &plainConn{Conn: c.Conn, early: unparsed, counter: headerCounter{server: s}})
+	in := io.MultiReader(bytes.NewReader(unparsed), c.Conn)
+	s.serveByHTTP(ctx, &plainConn{Conn: c.Conn, in: in, counter: headerCounter{server: s}})
 }
 
 // answerAll returns the bytes that it has read and cannot parse, or nil if the connection must end.
@@ -132,14 +134,13 @@ func (c *fastConn) lookUp() (req wire.Request, resp wire.Response, ok bool) {
 
 // writeHit writes the same reply as Server.replyValue.
 func (c *fastConn) writeHit(req wire.Request, resp wire.Response) error {
-	m := replies.Get().(*replyMemory)
-	defer replies.Put(m)
-	f := fields{text: m.values[:0]}
-	c.server.describeValue(&f, req, resp, wire.TypeRaw, len(resp.Value))
-	m.values = f.text
-	m.text = f.appendLines(appendStatus(m.text[:0], http.StatusOK))
-	m.text = append(endHeader(m.text, req.At), resp.Value...)
-	return c.write(m.text)
+	reply := replies.Get().(*fields)
+	defer replies.Put(reply)
+	reply.text = append(reply.text[:0], "HTTP/1.1 200 OK"...)
+	c.server.describeValue(reply, req, resp, wire.TypeRaw, len(resp.Value))
+	reply.text = endHeader(append(reply.text, lineEnd...), req.At)
+	reply.text = append(reply.text, resp.Value...)
+	return c.write(reply.text)
 }
 
 func (c *fastConn) write(b []byte) (err error) {

@@ -155,7 +155,7 @@ func refuseHeader(conn countingConn) {
 // plainConn is a connection that has left the fast path.
 type plainConn struct {
 	net.Conn
-	early   []byte // what the fast path has read, and net/http has not
+	in      io.Reader // what the fast path has read and not parsed, and then Conn
 	counter headerCounter
 }
 
@@ -167,12 +167,7 @@ func (c *plainConn) WithoutHTTP() net.Conn { return c.Conn }
 
 // Read implements net.Conn.
 func (c *plainConn) Read(b []byte) (int, error) {
-	if n := copy(b, c.early); n > 0 {
-		c.early = c.early[n:]
-		return c.counter.count(c, n)
-	}
-	c.early = nil
-	n, err := c.Conn.Read(b)
+	n, err := c.in.Read(b)
 	if err != nil {
 		return n, err
 	}

@@ -137,29 +137,29 @@ func replyOrdered(w http.ResponseWriter, resp *wire.Response) {
 // describeValue sets the header fields of a reply with a value. If length is negative, there is no
 // Content-Length.
 func (s *Server) describeValue(f *fields, req wire.Request, resp wire.Response, contentType string, length int) {
-	f.set(fieldType, contentType)
+	f.set("Content-Type", contentType)
 	if resp.TTL > 0 {
-		f.setNumber(fieldTTL, uint64(wire.CeilMillis(resp.TTL)))
+		f.setNumber(wire.HeaderTTL, uint64(wire.CeilMillis(resp.TTL)))
 	}
 	if resp.Flags > 0 {
-		f.setNumber(fieldFlags, uint64(resp.Flags))
+		f.setNumber(wire.HeaderFlags, uint64(resp.Flags))
 	}
 	if resp.Touched > 0 && req.Peer {
-		f.setNumber(fieldTouched, uint64(resp.Touched))
+		f.setNumber(wire.HeaderTouched, uint64(resp.Touched))
 	}
 	switch {
 	case !req.Peer && req.Op != wire.Update:
 		s.describe(f, resp)
 	case resp.Version > 0:
-		f.setNumber(fieldVersion, resp.Version)
+		f.setNumber(wire.HeaderVersion, resp.Version)
 	}
 	// The reply to some updates has no value.
 	if contentType == wire.TypeRaw && resp.Version > 0 && (req.Op != wire.Update || len(resp.Value) > 0) {
-		f.begin(fieldETag)
+		f.begin("Etag")
 		f.text = appendETag(f.text, s.Whole(&req, &resp))
 	}
 	if length >= 0 {
-		f.setNumber(fieldLength, uint64(length))
+		f.setNumber("Content-Length", uint64(length))
 	}
 }
 
@@ -188,16 +188,16 @@ func replyMany(w http.ResponseWriter, req wire.Request, resp wire.Response) {
 // describe tells a client how long it may keep the value and, as in RFC 9211, where the value came
 // from.
 func (s *Server) describe(f *fields, resp wire.Response) {
-	f.set(fieldOptions, "nosniff")
-	f.set(fieldVary, "Accept")
+	f.set("X-Content-Type-Options", "nosniff")
+	f.set("Vary", "Accept")
 	seconds := int64(resp.TTL / time.Second)
 	if resp.NoStore {
-		f.set(fieldCacheControl, "no-store")
+		f.set("Cache-Control", "no-store")
 	} else if resp.TTL > 0 {
-		f.begin(fieldCacheControl)
+		f.begin("Cache-Control")
 		f.text = strconv.AppendInt(append(f.text, "max-age="...), seconds, 10)
 	}
-	f.set(fieldCacheStatus, s.quotedMember)
+	f.set("Cache-Status", s.quotedMember)
 	if resp.Hit {
 		f.text = append(f.text, "; hit"...)
 	} else {
@@ -216,90 +216,40 @@ func (s *Server) isGroupcache(r *http.Request) bool {
 	return s.Groupcached && len(r.Header["Accept"]) == 0 && wire.FirstValue(r.Header, wire.HeaderPeer) == ""
 }
 
-// fieldName identifies a header field of a reply with a value.
-type fieldName uint8
+// usualFields is enough for the fields of most replies, in bytes.
+const usualFields = 320
 
-const (
-	fieldType fieldName = iota
-	fieldTTL
-	fieldFlags
-	fieldTouched
-	fieldVersion
-	fieldOptions
-	fieldVary
-	fieldCacheControl
-	fieldCacheStatus
-	fieldETag
-	fieldLength
-	numFields
-)
+// fields are the header fields of a reply, as they are sent. Each begins with the end of the line
+// before it. A whole set costs only three allocations, and none for a hit on the fast path.
+type fields struct{ text []byte }
 
-var fieldNames = [numFields]string{
-	fieldType: "Content-Type", fieldTTL: wire.HeaderTTL, fieldFlags: wire.HeaderFlags, fieldVersion: wire.HeaderVersion,
-	fieldOptions: "X-Content-Type-Options", fieldVary: "Vary", fieldCacheControl: "Cache-Control", fieldCacheStatus: "Cache-Status",
-	fieldTouched: wire.HeaderTouched, fieldETag: "Etag", fieldLength: "Content-Length",
-}
-
-// usualFields is enough for the field values of most replies, in bytes.
-const usualFields = 192
-
-// fields are the header fields of a reply. A whole set costs only two allocations.
-type fields struct {
-	names [numFields]fieldName
-	ends  [numFields]int // where each value ends in text
-	count int
-	text  []byte // the values, one after another
-}
-
-// begin starts a field. Whatever is appended to text until the next begin is its value. A field
-// must not be set twice.
-func (f *fields) begin(name fieldName) {
+// begin starts a field. Whatever is appended to text until the next begin is its value. name must
+// be in canonical form, and must not be set twice.
+func (f *fields) begin(name string) {
 	if f.text == nil {
 		f.text = make([]byte, 0, usualFields)
 	}
-	f.end()
-	f.names[f.count] = name
-	f.count++
+	f.text = append(append(append(f.text, lineEnd...), name...), ": "...)
 }
 
-func (f *fields) end() {
-	if f.count > 0 {
-		f.ends[f.count-1] = len(f.text)
-	}
-}
-
-func (f *fields) set(name fieldName, value string) {
+func (f *fields) set(name, value string) {
 	f.begin(name)
 	f.text = append(f.text, value...)
 }
 
-func (f *fields) setNumber(name fieldName, n uint64) {
+func (f *fields) setNumber(name string, n uint64) {
 	f.begin(name)
 	f.text = strconv.AppendUint(f.text, n, 10)
 }
 
 // addTo adds the fields to h.
 func (f *fields) addTo(h http.Header) {
-	f.end()
-	text, values := string(f.text), make([]string, f.count)
-	start := 0
-	for i, end := range f.ends[:f.count] {
-		values[i] = text[start:end]
-		h[fieldNames[f.names[i]]] = values[i : i+1 : i+1]
-		start = end
+	lines := strings.Split(string(f.text), lineEnd)[1:]
+	for i, line := range lines {
+		name, value, _ := strings.Cut(line, ": ")
+		lines[i] = value
+		h[name] = lines[i : i+1 : i+1]
 	}
-}
-
-// appendLines appends the fields as the lines of an HTTP header.
-func (f *fields) appendLines(b []byte) []byte {
-	f.end()
-	start := 0
-	for i, end := range f.ends[:f.count] {
-		b = append(append(b, fieldNames[f.names[i]]...), ": "...)
-		b = append(append(b, f.text[start:end]...), lineEnd...)
-		start = end
-	}
-	return b
 }
 
 // appendQuoted appends s as a string of RFC 8941. Bytes other than printable ASCII become question

@@ -109,3 +109,36 @@ func TestAStreamThatIsCutShortEndsItsConnection(t *testing.T) {
 		}
 	})
 }
+
+func TestAFailureAfterTheStatusIsNotSentAsTheValue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		reply := getFrom(t, func(w http.ResponseWriter, _ *http.Request) transport.Response {
+			w.Header().Set("Content-Length", "1000")
+			w.WriteHeader(http.StatusOK)
+			return transport.Response{Code: transport.Internal}
+		}, "")
+		if body, err := io.ReadAll(reply.Body); err == nil {
+			t.Errorf("got %s and %q", reply.Status, body)
+		}
+	})
+}
+
+func TestTheEndOfAConnectionEndsItsRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ended := make(chan struct{})
+		l, server := make(pipes, 1), transport.NewServer(transport.ServerConfig{
+			Handler: stream(func(_ http.ResponseWriter, r *http.Request) (ok transport.Response) {
+				<-r.Context().Done()
+				close(ended)
+				return ok
+			}),
+		})
+		defer server.Close()
+		here, there := net.Pipe()
+		l <- there
+		server.Start(l)
+		io.WriteString(here, "GET /_gocache/g/k HTTP/1.1\r\nHost: x\r\n\r\n")
+		here.Close()
+		<-ended
+	})
+}
