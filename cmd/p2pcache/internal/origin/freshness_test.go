@@ -306,3 +306,10 @@ func TestHeuristicFreshnessIsCapped(t *testing.T) {
 		t.Errorf("the TTL is %v, want 24h", got)
 	}
 }
+
+func TestAMissingLastModifiedIsNotParsed(t *testing.T) {
+	h := http.Header{"Date": {time.Now().UTC().Format(http.TimeFormat)}}
+	if got := testing.AllocsPerRun(100, func() { origin.GuessedTTL(h, 0.1) }); got > 4 {
+		t.Errorf("%v allocations", got)
+	}
+}
