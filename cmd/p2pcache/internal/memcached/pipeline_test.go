@@ -12,6 +12,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/memcached"
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
 // distant is a cache whose calls take a second. A write of the value "slow" takes three.
@@ -75,6 +76,28 @@ func TestPipelineBatchesOnlyIndependentCommands(t *testing.T) {
 				t.Errorf("%s: took %v, want %d s", name, time.Since(began), c.seconds)
 			}
 		})
+	}
+}
+
+func TestPipelinedSetsCostOneRequestForEachMember(t *testing.T) {
+	g := nodetest.Group(t, nodetest.Start(t, 3), "g", node.GroupConfig{})[0]
+	p, stop := startPiped(memcached.Config{Cache: g, MaxValueBytes: 100})
+	defer stop()
+	client := p.dial(t)
+	setAll := func() (requests uint64) {
+		var sets strings.Builder
+		for i := range 200 {
+			fmt.Fprintf(&sets, "set k%d 0 0 1\r\nx\r\n", i)
+		}
+		client.wants(sets.String(), strings.Repeat("STORED\r\n", 200))
+		for _, r := range g.Stats().PeerRequests {
+			requests += r.Count
+		}
+		return requests
+	}
+	before := setAll() // the first write also reads the clocks of the owners
+	if got := setAll() - before; got != 2 {
+		t.Errorf("200 sets took %d requests to two other members", got)
 	}
 }
 
