@@ -57,6 +57,7 @@ const fastGet = "GET /_gocache/g/k%2F1 HTTP/1.1\r\nHost: 127.0.0.1:9999\r\nUser-
 var fastPathSeeds = []string{
 	fastGet,
 	fastGet + fastGet,
+	fastGet + "\r\n",
 	"GET /_gocache/g/k HTTP/1.1\r\nHost: x\r\n\r\n",
 	"GET /_gocache/g/ HTTP/1.1\r\nHost: [::1]:9\r\nConnection: keep-alive\r\naccept: application/octet-stream\r\n\r\n",
 	"GET /_gocache/g/k HTTP/1.1\r\nHost: x\r\ntraceparent: 00-4bf92f-01\r\ntracestate: a=1,b=2\r\n\r\n",

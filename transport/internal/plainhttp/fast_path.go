@@ -81,7 +81,7 @@ func (c *fastConn) answerAll() (unparsed []byte) {
 		}
 	}()
 	for err := c.awaitRequest(time.Now().Add(readHeaderTimeout)); err == nil; {
-		if _, err = c.in.Peek(1); err != nil {
+		if _, err = c.in.Peek(len("GET ")); err != nil { // net/http ignores fewer bytes too
 			return nil
 		}
 		arrived, _ := c.in.Peek(c.in.Buffered())
@@ -145,7 +145,7 @@ func (c *fastConn) writeHit(req wire.Request, resp wire.Response) error {
 
 func (c *fastConn) write(b []byte) (err error) {
 	if rest := b[c.tryWrite(b):]; len(rest) > 0 {
-		_, err = c.Conn.Write(rest)
+		_, err = c.Write(rest)
 	}
 	return err
 }
