@@ -30,7 +30,7 @@
 // With [Config.Local], each member instead loads and keeps its own values, with the same
 // invalidation. That suits values that cannot be encoded, or are cheaper to compute than to fetch.
 //
-// Values are shared: a member decodes a value once, and returns the same one to all its callers.
+// Values are shared: a member keeps them decoded, and returns the same one to all its callers.
 // Never modify a value, or anything that it points to. A test with
 // [github.com/p2pcache/p2pcache/node/nodetest] fails if it does.
 //

@@ -64,11 +64,14 @@ func (c *Cache[K, V]) findOrLoad(ctx context.Context, by caller, all []*lookup[K
 
 	var cause any // of a panic, as in a Codec
 	found := make(chan struct{})
-	go func() {
+	find := func(context.Context) {
 		defer close(found)
 		defer func() { cause = recover() }()
 		c.findAll(finding, by, all)
-	}()
+	}
+	if !c.inner.Go(find) { // the cache is closed, so no load can begin
+		find(ctx)
+	}
 	c.serve(call, with, found)
 	if cause != nil {
 		panic(cause)
