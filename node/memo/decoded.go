@@ -32,6 +32,7 @@ type decoded[K comparable, V any] struct {
 
 	mu       sync.Mutex   // guards following, and the changes of slots
 	keys     map[string]K // by name; nil without indexesNames
+	trials   []K          // the oldest first: see putOnTrial
 	taken    int          // slots
 	entries  int
 	bytes    int64
@@ -288,6 +289,6 @@ func (d *decoded[K, V]) close() {
 	defer d.mu.Unlock()
 	d.isClosed = true
 	d.slots.Store(nil)
-	d.keys, d.ghosts = nil, nil
+	d.keys, d.trials, d.ghosts = nil, nil, nil
 	d.entries, d.bytes, d.provenBytes = 0, 0, 0
 }

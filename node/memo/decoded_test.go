@@ -13,6 +13,31 @@ import (
 	"github.com/p2pcache/p2pcache/node/memo"
 )
 
+func TestSmallValuesThatAreReadOnceDoNotStayDecoded(t *testing.T) {
+	const cold = 5000
+	var decodes int
+	codec := node.JSON[int]()
+	unmarshal := codec.Unmarshal
+	codec.Unmarshal = func(data []byte) (int, error) {
+		decodes++
+		return unmarshal(data)
+	}
+	rows := must(memo.New(alone(t), "rows", memo.Config[int, int]{
+		Codec: codec, Load: func(_ context.Context, id int) (int, error) { return id, nil },
+	}))(t)
+	for _, id := range append([]int{0}, sequence(0, cold)...) {
+		must(rows.Get(t.Context(), id))(t)
+	}
+	for id, want := range map[int]int{0: 0, 1: 1, cold - 2: 0} { // read twice, long ago, and just now
+		decodes = 0
+		must(rows.Get(t.Context(), id))(t)
+		must(rows.Get(t.Context(), id))(t)
+		if decodes != want {
+			t.Errorf("row %d was decoded %d more times, want %d", id, decodes, want)
+		}
+	}
+}
+
 func TestExpiredValuesLeaveTheHeapWithinAMinute(t *testing.T) {
 	type result struct{ Text [64]byte }
 	for name, isLocal := range map[string]bool{"shared": false, "Local": true} {

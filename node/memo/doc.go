@@ -98,6 +98,9 @@
 // cache is enabled. If a value's tags do not fit, every Get reloads it, although concurrent Gets
 // still share one load. [node.GroupStats.Misses] counts the misses by cause.
 //
+// Many keys are read only once, so the first hit after a cold load is slower than later ones. It
+// may have to fetch the value's tags, and to decode a small value again.
+//
 // Sometimes the owner cannot give a value that the caller may use: it has another Go type, or the
 // two disagree about a tag. The caller's member then loads the value itself. Members of one type
 // share such values. Expect a few extra loads during failures and deploys.

@@ -14,6 +14,9 @@ const (
 	// expiryProbes is how many slots are searched for expired entries before others are evicted.
 	// They have more than one entry on average, so expired ones go faster than new ones come.
 	expiryProbes = 8
+
+	// maxTrials is how many entries are on trial at a time.
+	maxTrials = 1024
 )
 
 // eviction is guarded by decoded.mu. Each hand is the index of the slot that it has seen last.
@@ -23,6 +26,22 @@ type eviction struct {
 	ghosts      []uint32 // the hashes of evicted keys, each at an index that follows from it
 
 	probationHand, provenHand, expiryHand int
+}
+
+// putOnTrial has the entry of a key dropped unless it is used soon. That is for a small value that
+// was just loaded: many keys are read only once, and the entry costs more than another decoding.
+func (d *decoded[K, V]) putOnTrial(key K) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.trials = append(d.trials, key)
+	if len(d.trials) <= maxTrials {
+		return
+	}
+	oldest := d.trials[0]
+	d.trials = d.trials[1:]
+	if e := d.peek(oldest); e != nil && !e.isOwn && !e.used.Load() {
+		d.replaceLocked(oldest, nil)
+	}
 }
 
 // evictLocked evicts entries other than the newest one until all fit.
