@@ -5,8 +5,10 @@ import (
 	"errors"
 	"flag"
 	"math/rand/v2"
+	"net"
 	"runtime"
 	"runtime/debug"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -386,6 +388,73 @@ func TestSetSendsTheCallersValueToTheReplica(t *testing.T) {
 		all.Wait()
 		if grown := int64(after.HeapAlloc-before.HeapAlloc) >> 20; grown > 25 {
 			t.Errorf("50 waiting Sets of 1 MiB take %d MiB", grown)
+		}
+	})
+}
+
+// stallingConn holds back large writes while isStalled is set.
+type stallingConn struct {
+	net.Conn
+	isStalled *atomic.Bool
+}
+
+func (c stallingConn) Write(b []byte) (int, error) {
+	for len(b) > 8<<10 && c.isStalled.Load() {
+		time.Sleep(10 * time.Millisecond)
+	}
+	return c.Conn.Write(b)
+}
+
+// giveUpSet has the owner of a key begin a large Set, which stalls on its way to the replica. The
+// caller gives up after meanwhile has returned, and then the link recovers.
+func giveUpSet(t *testing.T, s simulation, ttl time.Duration, meanwhile func(*node.Group, string)) (replica *node.Group, key string) {
+	t.Helper()
+	var isStalled atomic.Bool
+	nodes := nodetest.Start(t, 3, s.over, func(_ int, cfg *node.Config) {
+		machineOf(cfg).Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
+			conn, err := s.dial(ctx, network, addr)
+			if err != nil {
+				return nil, err
+			}
+			return stallingConn{conn, &isStalled}, nil
+		}
+	})
+	groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Replicas: 2, MaxBytes: 1 << 20})
+	key = ownedInOrder(nodes, "scores")
+	mustSet(t, groups[0], key, "x")
+	isStalled.Store(true)
+	ctx, giveUp := context.WithCancel(t.Context())
+	var set sync.WaitGroup
+	set.Go(func() { _ = groups[0].Set(ctx, key, node.Value{Data: make([]byte, 100<<10), TTL: ttl}) })
+	time.Sleep(100 * time.Millisecond)
+	meanwhile(groups[0], key)
+	giveUp()
+	time.Sleep(time.Millisecond)
+	isStalled.Store(false)
+	set.Wait()
+	time.Sleep(time.Second)
+	return groups[1], key
+}
+
+func TestASetThatWasGivenUpUndoesNoRemoveAtTheReplica(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		replica, key := giveUpSet(t, s, 0, func(owner *node.Group, key string) {
+			mustRemove(t, owner, key)
+			for others := range slices.Chunk(testKeys(6000)[100:], 100) { // these displace its tombstone
+				mustRemove(t, owner, others...)
+			}
+		})
+		if v, err := replica.Get(t.Context(), key); !errors.Is(err, node.ErrNotFound) {
+			t.Errorf("got %d bytes, %v", len(v.Data), err)
+		}
+	})
+}
+
+func TestASetThatWasGivenUpExpiresAtTheReplicaInTime(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		replica, key := giveUpSet(t, s, 10*time.Second, func(*node.Group, string) { time.Sleep(5 * time.Second) })
+		if v, err := replica.Get(t.Context(), key); err != nil || len(v.Data) == 1 || v.TTL > 4*time.Second {
+			t.Errorf("got %d bytes with a TTL of %v, %v", len(v.Data), v.TTL, err)
 		}
 	})
 }

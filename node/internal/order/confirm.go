@@ -45,7 +45,7 @@ func (j *job) announce() {
 	j.step = stepConfirm
 	if cfg.MustPropagate(j.Hash) {
 		j.replica.Store(replicaIsAwaited)
-		j.postedUntil = time.Now().Add(postPatience)
+		j.isPosted = true
 		if !cfg.Post(j.Hash, j.propagationOf(&j.item), j.endPost) {
 			j.step = stepPropagate
 		}
@@ -87,7 +87,7 @@ func (j *job) awaitOthers() keystate.Progress {
 	case replicaIsCurrent:
 		return cfg.Near.Replaced(&j.Write)
 	case replicaIsAwaited:
-		if left := time.Until(j.postedUntil); left > 0 {
+		if left := postPatience - time.Since(j.appliedAt); left > 0 {
 			return cfg.Store.KeyState.Writes.Sleep(&j.Write.Write, left)
 		}
 	}

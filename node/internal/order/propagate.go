@@ -66,10 +66,12 @@ func (j *job) sendInBackground() {
 }
 
 func (j *job) propagationOf(item *message.Item) message.Propagation {
+	m := message.Propagation{Action: message.StoreKey, Key: j.Key, Entry: entryOf(item)}
 	if j.change.Op.Removes() {
-		return message.Propagation{Action: message.RemoveKey, Key: j.Key, Entry: message.Entry{Version: item.Version}}
+		m.Action, m.Entry = message.RemoveKey, message.Entry{Version: item.Version}
 	}
-	return message.Propagation{Action: message.StoreKey, Key: j.Key, Entry: entryOf(item)}
+	m.Checked = j.appliedAt
+	return m
 }
 
 func entryOf(item *message.Item) message.Entry {

@@ -37,7 +37,7 @@ type route struct {
 type post struct {
 	route
 	batch   []byte
-	checked time.Time // when the first write was added, which still had its key's turn
+	checked time.Time // when the earliest of its writes was applied
 	began   slow.Time
 	done    []func(isComplete bool)
 }
@@ -63,8 +63,11 @@ func (f *Fanout) Post(hash uint64, applied message.Propagation, done func(isComp
 	}
 	p := o.queued[r]
 	if p == nil {
-		p = &post{route: r, batch: make([]byte, 0, size), checked: time.Now(), began: f.Slow.Now()}
+		p = &post{route: r, batch: make([]byte, 0, size), checked: applied.Checked, began: f.Slow.Now()}
 		o.queued[r] = p
+	}
+	if applied.Checked.Before(p.checked) {
+		p.checked = applied.Checked
 	}
 	p.batch = applied.AppendTo(p.batch)
 	p.done = append(p.done, done)
