@@ -118,7 +118,11 @@ func (e *exchange) WriteHeader(status int) {
 	text := bytes.NewBuffer(e.reply.text[:0])
 	fmt.Fprintf(text, "HTTP/1.1 %d %s\r\n", status, http.StatusText(status))
 	_ = e.header.Write(text) // a Buffer does not fail
-	e.reply.text = endHeader(text.Bytes(), time.Now())
+	if _, hasDate := e.header["Date"]; hasDate {
+		e.reply.text = append(text.Bytes(), lineEnd...)
+	} else {
+		e.reply.text = endHeader(text.Bytes(), time.Now())
+	}
 }
 
 // Write implements http.ResponseWriter.

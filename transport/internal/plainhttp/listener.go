@@ -7,8 +7,11 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"slices"
 	"syscall"
 	"time"
+
+	"golang.org/x/time/rate"
 
 	"github.com/p2pcache/p2pcache/transport/internal/limits"
 	"github.com/p2pcache/p2pcache/transport/internal/wire"
@@ -21,16 +24,21 @@ type serverListener struct {
 	ctx    context.Context // for its requests
 }
 
-// acceptPause is how long Accept waits while the kernel lacks memory.
+// acceptPause is how long Accept waits while the kernel lacks memory or file descriptors.
 const acceptPause = 50 * time.Millisecond
 
+var shortages = []syscall.Errno{syscall.ENOBUFS, syscall.ENOMEM, syscall.EMFILE, syscall.ENFILE}
+
 // Accept implements net.Listener. It outlasts a lack of memory, for which net/http would close the
-// port. Other members would take that for the exit of this process.
+// port. Other members would take that for the exit of this process. It also waits for descriptors
+// itself: net/http gets no plain connection from here, so its pauses would only grow.
 func (l serverListener) Accept() (net.Conn, error) {
 	s := l.server
+	warning := rate.Sometimes{Interval: time.Second}
 	for {
 		conn, err := l.Listener.Accept()
-		if errors.Is(err, syscall.ENOBUFS) || errors.Is(err, syscall.ENOMEM) {
+		if errno, _ := errors.AsType[syscall.Errno](err); slices.Contains(shortages, errno) {
+			warning.Do(func() { s.Logger.Warn().Err(err).Msg("cannot accept a connection; retrying") })
 			time.Sleep(acceptPause)
 			continue
 		}

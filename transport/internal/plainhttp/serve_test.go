@@ -7,6 +7,8 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"os"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -140,5 +142,50 @@ func TestTheEndOfAConnectionEndsItsRequest(t *testing.T) {
 		io.WriteString(here, "GET /_gocache/g/k HTTP/1.1\r\nHost: x\r\n\r\n")
 		here.Close()
 		<-ended
+	})
+}
+
+func TestAHandlersDateIsTheOnlyOne(t *testing.T) {
+	const date = "Mon, 01 Jan 1990 00:00:00 GMT"
+	synctest.Test(t, func(t *testing.T) {
+		reply := getFrom(t, func(w http.ResponseWriter, _ *http.Request) (ok transport.Response) {
+			w.Header().Set("Date", date)
+			w.WriteHeader(http.StatusNoContent)
+			return ok
+		}, "")
+		if got := reply.Header["Date"]; len(got) != 1 || got[0] != date {
+			t.Errorf("the dates are %q", got)
+		}
+	})
+}
+
+// shortPipes lacks a file descriptor before each connection.
+type shortPipes struct {
+	pipes
+	isShort bool
+}
+
+func (l *shortPipes) Accept() (net.Conn, error) {
+	l.isShort = !l.isShort
+	if l.isShort {
+		return nil, &net.OpError{Op: "accept", Err: os.NewSyscallError("accept", syscall.EMFILE)}
+	}
+	return l.pipes.Accept()
+}
+
+func TestPausesForDescriptorsDoNotGrow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, server := &shortPipes{pipes: make(pipes)}, transport.NewServer(transport.ServerConfig{Handler: stream(nil)})
+		server.Start(l)
+		defer server.Close()
+		began := time.Now()
+		for range 20 {
+			here, there := net.Pipe()
+			here.Close()
+			l.pipes <- there
+		}
+		if took := time.Since(began); took > 2*time.Second {
+			t.Errorf("20 connections took %v", took)
+		}
 	})
 }
