@@ -101,7 +101,9 @@ func (i backend) MayBeWritten(ctx context.Context, since visibility.Moment, keys
 	defer cancel()
 	g.describeAll(ctx, since.View, keys, func(n int, d message.Description) {
 		isKnown := g.members.View().HasSamePlacement(since.View)
-		written[n] = !isKnown || d.UnwrittenFor-d.UnwrittenFor/rateShare <= time.Since(since.At)+g.cfg.OriginLag
+		// Only the wall clock runs while the machine is suspended.
+		elapsed := max(time.Since(since.At), time.Since(since.At.Round(0)))
+		written[n] = !isKnown || d.UnwrittenFor-d.UnwrittenFor/rateShare <= elapsed+g.cfg.OriginLag
 	})
 	return written
 }

@@ -71,6 +71,32 @@ func TestALateDependCoversEarlierReads(t *testing.T) {
 	}
 }
 
+// Depend is called in each phase of the invalidation.
+func TestALateDependCoversAnInvalidationThatIsUnderWay(t *testing.T) {
+	inCluster(t, defaults, func(t *testing.T, c *cluster) {
+		r, id := c.lateRows(), 0
+		c.delay(10 * time.Millisecond)
+		tags, _ := c.nodes[0].Group(memo.TagsGroup)
+		for wait := time.Millisecond; wait < 50*time.Millisecond; wait += 3 * time.Millisecond {
+			for id++; !c.owns(1, "rows", textOf(id)) || !c.owns(1, memo.TagsGroup, "tag "+rowTag(id)); {
+				id++
+			}
+			removed := make(chan error)
+			r.between = func() {
+				c.db.rows.Store(id, 2)
+				go func() { removed <- tags.RemovePrefix(t.Context(), "tag row/") }()
+				time.Sleep(wait)
+			}
+			must(r.caches[1].Get(t.Context(), id))(t)
+			c.check(<-removed)
+			if got := must(r.caches[1].Get(t.Context(), id))(t); got != 2 {
+				t.Errorf("with Depend after %v, the row is from before the invalidation", wait)
+			}
+			time.Sleep(time.Second)
+		}
+	})
+}
+
 func TestALateDependDistrustsATagWhoseOwnerHasLeft(t *testing.T) {
 	inCluster(t, defaults, func(t *testing.T, c *cluster) {
 		r, id := c.lateRows(), 0

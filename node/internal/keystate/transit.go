@@ -84,8 +84,12 @@ func (t *Table) mayUndoWriteLocked(s *shard, hash uint64, key string, version ui
 	return isWritten
 }
 
-// UnwrittenFor returns for how long no write of a key has arrived, up to MaxTransit.
+// UnwrittenFor returns for how long no write of a key has arrived, up to MaxTransit. A hold counts
+// as a write, because a value that is loaded under it outlives its invalidation.
 func (t *Table) UnwrittenFor(hash uint64, key string) time.Duration {
+	if t.Holds.isPending(key) { // first: the invalidation is applied before its hold is released
+		return 0
+	}
 	s := t.lockShard(hash)
 	defer s.mu.Unlock()
 	m := &s.minVersions

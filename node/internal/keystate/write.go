@@ -396,6 +396,9 @@ func (s *shard) resumeDue(also Wait) {
 // which an unresponsive member can delay a live initiator.
 const MaxHold = 5 * time.Second
 
+// pendingFor is how long after the end of a hold its invalidation may still arrive.
+const pendingFor = 2 * time.Minute
+
 type hold struct {
 	by        string
 	prefix    string
@@ -425,12 +428,17 @@ func (h *Holds) Add(member, prefix string, id uint64) uint64 {
 	return h.table.cfg.Clock.NowWrite()
 }
 
-// Release ends a hold. It does nothing if there is no such hold.
-func (h *Holds) Release(prefix string, id uint64) {
+// Release ends a hold. It does nothing if there is no such hold. isApplied is false if the
+// invalidation has failed, and may be repeated.
+func (h *Holds) Release(prefix string, id uint64, isApplied bool) {
 	h.table.cfg.Recheck.Reveal()
 	h.change(func(all []hold) []hold {
-		if i := slices.IndexFunc(all, func(o hold) bool { return o.id == id && o.prefix == prefix }); i >= 0 {
+		switch i := slices.IndexFunc(all, func(o hold) bool { return o.id == id && o.prefix == prefix }); {
+		case i < 0:
+		case isApplied:
 			return slices.Delete(all, i, i+1)
+		default:
+			all[i].until = time.Now()
 		}
 		return all
 	})
@@ -442,6 +450,14 @@ func (h *Holds) Release(prefix string, id uint64) {
 // Covers reports whether key is under a hold for a pending purge or prefix invalidation.
 func (h *Holds) Covers(key string) bool { return h.covering(key) != nil }
 
+// isPending reports whether an invalidation of key may have its version, but has not arrived.
+func (h *Holds) isPending(key string) bool {
+	all := h.all.Load()
+	return all != nil && slices.ContainsFunc(*all, func(one hold) bool {
+		return strings.HasPrefix(key, one.prefix) && time.Since(one.until) < pendingFor
+	})
+}
+
 // change replaces the holds by the result of edit, which gets a copy of the unexpired ones.
 func (h *Holds) change(edit func([]hold) []hold) {
 	h.mu.Lock()
@@ -449,7 +465,7 @@ func (h *Holds) change(edit func([]hold) []hold) {
 	var current []hold
 	now := time.Now()
 	if all := h.all.Load(); all != nil {
-		isOver := func(old hold) bool { return !now.Before(old.until) && !now.Before(old.lagsUntil) }
+		isOver := func(old hold) bool { return now.Sub(old.until) >= pendingFor && !now.Before(old.lagsUntil) }
 		current = slices.DeleteFunc(slices.Clone(*all), isOver)
 	}
 	h.all.Store(new(edit(current)))

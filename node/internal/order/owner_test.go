@@ -128,7 +128,7 @@ func TestOwnerPutsARemovalOfManyKeysBetweenTwoWrites(t *testing.T) {
 			var held sync.WaitGroup
 			held.Go(func() { writer.must(t, increment()) })
 			time.Sleep(time.Second)
-			owner.store.KeyState.Holds.Release(prefix, 8) // of another removal
+			owner.store.KeyState.Holds.Release(prefix, 8, true) // of another removal
 			synctest.Wait()
 			owner.holds(t, "41")
 
@@ -141,7 +141,7 @@ func TestOwnerPutsARemovalOfManyKeysBetweenTwoWrites(t *testing.T) {
 				}
 			}
 			remove()
-			owner.store.KeyState.Holds.Release(prefix, 7)
+			owner.store.KeyState.Holds.Release(prefix, 7, true)
 			held.Wait()
 			remove() // it is repeated
 			owner.holds(t, "1")
@@ -190,7 +190,7 @@ func TestOwnerKeepsWaitingWritesInOrderWithoutGoroutines(t *testing.T) {
 				t.Errorf("%s: %d more goroutines, and %d answers", name, more, len(answers))
 			}
 			time.Sleep(test.wait)
-			owner.store.KeyState.Holds.Release("", 1)
+			owner.store.KeyState.Holds.Release("", 1, true)
 			var last uint64
 			for range writes {
 				got := <-answers
@@ -223,7 +223,7 @@ func TestOwnerChainsQueuedUpdatesInOrder(t *testing.T) {
 			if more := runtime.NumGoroutine() - goroutines; more > 0 {
 				t.Errorf("%d more goroutines", more)
 			}
-			owner.store.KeyState.Holds.Release("", 1)
+			owner.store.KeyState.Holds.Release("", 1, true)
 			codes := make(map[transport.Code]int)
 			for range cap(answers) {
 				codes[(<-answers).Code]++
@@ -272,7 +272,7 @@ func TestOwnerEndsAWaitingWriteWhenItIsCancelled(t *testing.T) {
 				t.Errorf("%s: %s after %v", o.request.Data, got.Code, time.Since(began))
 			}
 		}
-		owner.store.KeyState.Holds.Release("", 1)
+		owner.store.KeyState.Holds.Release("", 1, true)
 		<-kept.replies
 		kept.Cancel() // too late
 		owner.holds(t, "kept")

@@ -152,7 +152,7 @@ func (f *Fanout) serveRemoveAll(ctx context.Context, r *message.Propagation) mes
 
 // applyRemoveAll returns the version of the invalidation, or a newer one that this member knows.
 func (f *Fanout) applyRemoveAll(ctx context.Context, r *message.Propagation) (version uint64, err error) {
-	defer f.Store.KeyState.Holds.Release(r.Key, r.Hold)
+	defer func() { f.Store.KeyState.Holds.Release(r.Key, r.Hold, err == nil) }()
 	if r.Action == message.Purge {
 		version = f.Store.Purge(r.Version)
 	} else {
