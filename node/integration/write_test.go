@@ -392,17 +392,20 @@ func TestSetSendsTheCallersValueToTheReplica(t *testing.T) {
 	})
 }
 
-// stallingConn holds back large writes while isStalled is set.
+// stallingConn holds back large writes while isStalled is set, and then loses them.
 type stallingConn struct {
 	net.Conn
 	isStalled *atomic.Bool
 }
 
 func (c stallingConn) Write(b []byte) (int, error) {
-	for len(b) > 8<<10 && c.isStalled.Load() {
+	if len(b) <= 8<<10 || !c.isStalled.Load() {
+		return c.Conn.Write(b)
+	}
+	for c.isStalled.Load() {
 		time.Sleep(10 * time.Millisecond)
 	}
-	return c.Conn.Write(b)
+	return 0, net.ErrClosed
 }
 
 // giveUpSet has the owner of a key begin a large Set, which stalls on its way to the replica. The
