@@ -65,7 +65,7 @@ type ClientConfig struct {
 // reply may or may not have been applied. It is safe for concurrent use.
 type Client struct {
 	transport *transport.Client
-	outdating task.Scope // the requests of outdateAfter
+	outdating *task.Scope // the requests of outdateAfter
 	closing   sync.Once
 
 	withClientHooks //nolint:unused // read through hook.Of
@@ -98,7 +98,7 @@ func NewClient(cfg ClientConfig) (*Client, error) {
 		BasePath: cfg.BasePath, Encryption: cfg.Encryption,
 	})
 	keys.GiveHTTP(client)
-	c := &Client{transport: client}
+	c := &Client{transport: client, outdating: new(task.Scope)}
 	hook.Set[hook.Client](c, client)
 	return c, nil
 }

@@ -207,9 +207,9 @@ func (r clientRequest) isGet() bool {
 	return r.Op == transport.Get && !r.CachedOnly
 }
 
-// serveCached answers a Get with a fresh value from the store, and reports whether it could.
-func (r clientRequest) serveCached(resp *transport.Response) bool {
-	g := r.group
+// serveCachedToClient answers a Get with a fresh value from the store, and reports whether it
+// could. It takes no clientRequest, with which r would escape to the heap like g.
+func (g *Group) serveCachedToClient(r *transport.Request, resp *transport.Response) bool {
 	if g.cfg.Gateway != nil || g.options.Show != nil || (*handler)(g.node).holdsClients() {
 		return false
 	}

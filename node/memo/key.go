@@ -154,7 +154,7 @@ func (t keyTexts[K]) name(key K) (string, error) {
 }
 
 func (t keyTexts[K]) uncheckedName(key K) (string, error) {
-	if key != key { //nolint:gocritic,staticcheck // true if the key has a NaN
+	if key != key { //nolint:gocritic // true if the key has a NaN
 		return "", errNaN
 	}
 	if t.isScalar { // saves the allocation of textOf
