@@ -31,6 +31,10 @@ type contacts struct {
 	seen     map[uint64]uint64 // the boot IDs of the processes that gossip has listed, and that may still matter
 	exited   map[uint64]bool   // the processes that have ended, but that gossip still lists
 	watchers map[view.ID]watcher
+
+	// ended has the last maxWatched members whose exit a watcher has seen. A late message may make
+	// them matter again, and only the first watcher can see the FIN.
+	ended []view.ID
 }
 
 // seedAddrs returns the seeds for view.Node.SetContacts. self is this member's address.
@@ -215,7 +219,7 @@ func (n *Node) watchLocked() {
 		m := members[(first+i)%len(members)]
 		w, ok := old[m.ID]
 		if !ok {
-			w = n.watch(m)
+			w = n.watchOneLocked(m)
 		}
 		n.contacts.watchers[m.ID] = w
 		delete(old, m.ID)
@@ -238,17 +242,20 @@ func (n *Node) rewatchLocked(claimant view.Peer) {
 	for id, w := range n.contacts.watchers {
 		if w.member.Addr == claimant.Addr && id.Process != claimant.ID.Process && time.Since(w.started) > n.cfg.Term {
 			w.stop()
-			n.contacts.watchers[id] = n.watch(w.member)
+			n.contacts.watchers[id] = n.watchOneLocked(w.member)
 		}
 	}
 }
 
-func (n *Node) watch(m view.Member) watcher {
+func (n *Node) watchOneLocked(m view.Member) watcher {
 	ctx, stop := context.WithCancel(n.cfg.Context)
+	c := &n.contacts
+	hasEnded := slices.Contains(c.ended, m.ID)
 	n.cfg.Tasks.Go(func() {
-		if n.cfg.Peers.AwaitExit(ctx, m) == nil {
+		if hasEnded || n.cfg.Peers.AwaitExit(ctx, m) == nil {
 			n.input(func(now view.Time) {
-				n.contacts.exited[m.ID.Process] = true
+				c.ended = append(c.ended[max(len(c.ended)+1-maxWatched, 0):], m.ID)
+				c.exited[m.ID.Process] = true
 				n.applyContactsLocked(now)
 				n.machine.Exited(now, m.ID)
 			})
