@@ -89,8 +89,8 @@ func (g *Group) describe(key string) message.Description {
 	return d
 }
 
-// MayBeWritten implements inner.Backend. An owner knows all writes since the Moment only if no other
-// member can have ordered one.
+// MayBeWritten implements inner.Backend. An owner knows all writes since the Moment only if no
+// other member can have ordered one.
 func (i backend) MayBeWritten(ctx context.Context, since visibility.Moment, keys []string) []bool {
 	g := i.group
 	written := slices.Repeat([]bool{true}, len(keys))

@@ -20,8 +20,8 @@ type Load interface {
 	IsBatch(keys any) bool
 }
 
-// Stamp is like memo.Depend for one tag with BeforeRead, and also returns the tag's current stamp: a
-// short, opaque binary string that changes whenever the tag is invalidated. If two loads get the
+// Stamp is like memo.Depend for one tag with BeforeRead, and also returns the tag's current stamp:
+// a short, opaque binary string that changes whenever the tag is invalidated. If two loads get the
 // same stamp, the later one may reuse data that the earlier one read after its call of Stamp.
 //
 // Unlike Depend, Stamp returns ErrNoLoad in a Get that bypasses the cache.

@@ -12,7 +12,7 @@ const (
 	// A large body holds that much while it waits for the server's budget.
 	trustedLength = 2 * MinLargeValue
 
-	// minGrown is the least to which a buffer grows, unless the body's length is shorter or unknown.
+	// minGrown is the least to which a buffer grows, unless the body is shorter or has no length.
 	minGrown = 1 << 20
 
 	// unknownLength is the first allocation for a body without a declared length.
