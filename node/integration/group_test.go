@@ -312,26 +312,31 @@ func TestAGroupKeepsToMaxBytesAfterManyWrites(t *testing.T) {
 
 // TestAnUnusedGroupTakesLittleMemory protects nodes with thousands of groups from memory that each
 // group takes even if it is unused, and from work that grows with the square of their number.
+// Simulated time fixes the number of views that announce the groups, each of which lists them all.
 func TestAnUnusedGroupTakesLittleMemory(t *testing.T) {
-	n := newNode(t, node.Config{})
-	const groups = 1000
-	names := testKeys(groups)
-	var before, after runtime.MemStats
-	runtime.ReadMemStats(&before)
-	for _, name := range names {
-		if _, err := n.NewGroup(name, node.GroupConfig{}); err != nil {
-			t.Fatal(err)
+	simulate(t, func(t *testing.T, s simulation) {
+		const groups = 1000
+		n, names := s.start(1)[0], testKeys(groups)
+		allocatedForEach := func(work func()) uint64 {
+			var before, after runtime.MemStats
+			settle()
+			runtime.ReadMemStats(&before)
+			work()
+			runtime.ReadMemStats(&after)
+			return (after.TotalAlloc - before.TotalAlloc) / groups
 		}
-	}
-	runtime.ReadMemStats(&after)
-	if each := (after.TotalAlloc - before.TotalAlloc) / groups; each > 19<<10 {
-		t.Errorf("a group of 64 MiB that holds nothing takes %d bytes", each)
-	}
-	n.Stats()
-	runtime.ReadMemStats(&before)
-	if each := (before.TotalAlloc - after.TotalAlloc) / groups; each > 6<<10 {
-		t.Errorf("its statistics take %d bytes", each)
-	}
+		made := allocatedForEach(func() {
+			for _, name := range names {
+				if _, err := n.NewGroup(name, node.GroupConfig{}); err != nil {
+					t.Fatal(err)
+				}
+			}
+		})
+		counted := allocatedForEach(func() { n.Stats() })
+		if made > 18<<10 || counted > 6<<10 {
+			t.Errorf("a group of 64 MiB that holds nothing takes %d bytes, and its statistics %d", made, counted)
+		}
+	})
 }
 
 // The log and the tombstones of the writes take more than the new size.
