@@ -60,6 +60,33 @@ func TestSnapshotValuesWithoutRoomForAReplicaAreRestored(t *testing.T) {
 	}
 }
 
+// The last member has both members' values, and has room for its own only after the handoff.
+func TestSnapshotEvictedValuesWaitForTheHandoffToALateMember(t *testing.T) {
+	for _, makesGroupAfter := range []time.Duration{0, time.Millisecond, 2 * time.Second} {
+		t.Run(makesGroupAfter.String(), func(t *testing.T) {
+			simulate(t, func(t *testing.T, s simulation) {
+				all, keys := s.machines(2, node.GroupConfig{MaxBytes: 1 << 20, HotTTL: -1}), testKeys(700)
+				first, last := all[0], all[1]
+				first.fillWith(keys, 2000)
+				stopInTurn(all...)
+				last.start(nil)
+				waitFor(t, "a restore", func() bool { return len(heldKeys(all[1:], keys, 1)) > 0 })
+
+				cfg := node.Config{Name: first.name, Gossip: "127.0.0.1:0", SnapshotDir: first.dir}
+				s.over(0, &cfg)
+				first.Node = newNode(t, cfg)
+				first.join(last)
+				time.Sleep(makesGroupAfter)
+				first.g = newGroup(t, first.Node, "g", first.group)
+				time.Sleep(10 * time.Second)
+				if held := heldKeys(all, keys, 1); len(held) != len(keys) {
+					t.Errorf("%d of %d values are back", len(held), len(keys))
+				}
+			})
+		})
+	}
+}
+
 // The members send their entries from the file for a while after they have restored it.
 func TestSnapshotRemovalsRightAfterARestoreAreNotUndone(t *testing.T) {
 	for name, later := range map[string]int{"in the journal": 0, "forgotten": 1500} {

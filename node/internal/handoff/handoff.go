@@ -67,7 +67,6 @@ type Manager struct {
 	progress progress
 
 	departure atomic.Pointer[departure] // nil before BeginLeave
-	isBusy    atomic.Bool               // see MayBeBusy
 
 	groupsMu sync.Mutex           // guards groups and sorted
 	groups   map[*Rebalancer]bool // all true
@@ -112,9 +111,6 @@ func (m *Manager) all() []*Rebalancer {
 	}
 	return slices.Clone(m.sorted)
 }
-
-// MayBeBusy reports whether entries are being handed off.
-func (m *Manager) MayBeBusy() bool { return m.isBusy.Load() }
 
 // run moves the entries for each open view, until ctx ends.
 func (m *Manager) run(ctx context.Context) {
@@ -162,8 +158,6 @@ func (m *Manager) move(ctx context.Context, open *peers.View) (isDone bool) {
 	if len(transfers) == 0 {
 		return ctx.Err() == nil
 	}
-	m.isBusy.Store(true)
-	defer m.isBusy.Store(false)
 	m.progress.begin(moving, open.IsLeaving())
 	defer m.progress.end()
 	isDone = m.runAll(ctx, transfers, open.IsLeaving())

@@ -50,7 +50,7 @@ func (n *Node) answer(q *pb.Question) *pb.Answer {
 	all, stopped, restores := append([]*pb.Process{own}, before...), now()-q.StoppedNsAgo, n.restores[string(q.Group)]
 	a := &pb.Answer{
 		Restoring:  slices.ContainsFunc(restores, (*restore).isUnderWay),
-		Moving:     slices.ContainsFunc(restores, (*restore).isMoving) || n.cfg.Handoff.MayBeBusy(),
+		Moving:     mayMove(k, restores),
 		WentOn:     own.Born < stopped,
 		Incomplete: own.ForgottenUntil > stopped, // the asker may not know that it needs that process
 	}
@@ -67,6 +67,16 @@ func (n *Node) answer(q *pb.Question) *pb.Answer {
 		}
 	}
 	return a
+}
+
+// mayMove reports whether entries of a group may be about to move between members. k is nil if this
+// member lacks the group. It will get its share of them if its snapshot has the group.
+func mayMove(k *Keeper, restores []*restore) bool {
+	if k == nil {
+		return len(restores) > 0
+	}
+	v := k.Store.Members.View()
+	return !v.IsListed() || v.HasEarlierPlacements() || slices.ContainsFunc(restores, (*restore).isMoving)
 }
 
 // spans returns a span for each process of this member, the latest first. The wall clock may have
