@@ -33,7 +33,7 @@ type offer struct {
 }
 
 // batch has entries of one group that are sent together, with one request for each receiver. So a
-// handoff takes a round trip for each maxBatchBytes, and not for each entry.
+// handoff takes a round trip for each batch, and not for each entry.
 type batch struct {
 	offers  []offer
 	bytes   int    // at least the size of a request with all of them
@@ -75,12 +75,13 @@ func (b *batch) add(h held) *offer {
 	return &b.offers[len(b.offers)-1]
 }
 
-// inBatches groups a sequence of entries. The caller releases each batch.
-func inBatches(entries iter.Seq[held]) iter.Seq[*batch] {
+// inBatches groups a sequence of entries into batches of at most so many bytes. The caller releases
+// each batch.
+func inBatches(entries iter.Seq[held], most int) iter.Seq[*batch] {
 	return func(yield func(*batch) bool) {
 		b := newBatch()
 		for h := range entries {
-			if !b.hasRoomFor(&h, maxBatchBytes) {
+			if !b.hasRoomFor(&h, most) {
 				if !yield(b) {
 					return
 				}

@@ -39,7 +39,7 @@ func (m *Manager) Distribute(ctx context.Context, rb *Rebalancer, source Source)
 	rb.distributions.Add(1)
 	m.progress.resume(Progress{Entries: source.Len})
 	defer m.progress.end()
-	most := int(min(rb.Store.Raw.MaxBytes()/storeShare, maxBatchBytes))
+	most := int(min(rb.Store.Raw.MaxBytes()/storeShare, int64(d.rate.Burst())))
 	b := newBatch()
 	for key := range source.Keys {
 		m.progress.update(func(p *progress) { p.Seen++ })

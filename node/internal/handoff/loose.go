@@ -30,7 +30,7 @@ func (rb *Rebalancer) HandOverLoose(ctx context.Context, entries []Loose, keep f
 	for pause := firstPause; ; pause = min(2*pause, longestPause) {
 		all, v := left, rb.Store.Members.View()
 		left = nil
-		for b := range inBatches(slices.Values(all)) {
+		for b := range inBatches(slices.Values(all), maxBatchBytes) {
 			left = append(left, rb.giveToOwners(ctx, b, v, keep)...)
 			b.release()
 		}

@@ -59,8 +59,14 @@ func rateFor(bytes float64, d time.Duration) float64 {
 	return min(max(bytes/d.Seconds(), minRate), maxRate)
 }
 
+// batchTime is how much of its rate a batch may take. Gets wait while a member packs or stores one,
+// which takes milliseconds for maxBatchBytes of small entries.
+const batchTime = 10 * time.Millisecond
+
+// newRate returns a limiter whose burst is the size of a batch.
 func newRate(perSecond float64) *rate.Limiter {
-	return rate.NewLimiter(rate.Limit(perSecond), maxBatchBytes)
+	burst := min(perSecond*batchTime.Seconds(), maxBatchBytes)
+	return rate.NewLimiter(rate.Limit(perSecond), int(burst))
 }
 
 // cost returns how many bytes a batch counts for a rate.
@@ -146,13 +152,12 @@ func (l *adaptiveLimit) enter() {
 	l.offered++
 }
 
-// leave notes that a batch of some bytes was answered after some time.
-func (l *adaptiveLimit) leave(took time.Duration, bytes int) {
+// leave notes that a batch was answered after some time.
+func (l *adaptiveLimit) leave(took time.Duration, isFull bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.offered--
 	l.free.Broadcast()
-	isFull := bytes >= maxBatchBytes/2
 	if isFull { // beside a small batch, all others would seem slow
 		l.noteLocked(took)
 	}

@@ -8,12 +8,12 @@ import (
 )
 
 func TestAdaptiveLimitFollowsLatency(t *testing.T) {
-	late, bytes := false, 256<<10
+	late, isFull := false, true
 	limit := handoff.NewAdaptiveLimit(func() bool { return late })
 	replies := func(n int, took time.Duration) int {
 		for range n {
 			limit.Enter()
-			limit.Leave(took, bytes)
+			limit.Leave(took, isFull)
 		}
 		return limit.Limit()
 	}
@@ -27,7 +27,7 @@ func TestAdaptiveLimitFollowsLatency(t *testing.T) {
 	if n := replies(100, 20*time.Millisecond); n != 4 {
 		t.Errorf("a limit of %d after slow replies where time runs out", n)
 	}
-	bytes = 100 // as with many small groups
+	isFull = false // as with many small groups
 	if n := replies(1000, 20*time.Millisecond); n < 16 {
 		t.Errorf("a limit of %d where time runs out", n)
 	}
@@ -45,5 +45,11 @@ func TestHandoffRateScalesWithBacklog(t *testing.T) {
 			t.Errorf("%v bytes are handed over at %v bytes/s, want %v; by a node that leaves at %v, want %v",
 				c.held, serving, c.serving, leaving, c.leaving)
 		}
+	}
+}
+
+func TestBatchesAreOnlyAsLargeAsTheRateNeeds(t *testing.T) {
+	if small, large := handoff.BatchBytes(1<<20), handoff.BatchBytes(1<<30); small > 32<<10 || large != 256<<10 {
+		t.Errorf("a batch has %d bytes of 1 MiB, and %d bytes of 1 GiB", small, large)
 	}
 }

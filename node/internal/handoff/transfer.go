@@ -211,7 +211,7 @@ func (t *transfer) picked(pick func(held) bool) entries {
 
 func (t *transfer) batched(all iter.Seq[held]) entries {
 	return func(yield func(*transfer, *batch) bool) {
-		for b := range inBatches(all) {
+		for b := range inBatches(all, t.rate.Burst()) {
 			if t.stopped.Load() {
 				b.release()
 				return
@@ -229,8 +229,9 @@ func (t *transfer) send(ctx context.Context, b *batch) {
 	defer b.release()
 	rb := t.rebalancer
 	if t.limit != nil {
+		isFull := b.bytes >= t.rate.Burst()/2
 		t.limit.enter()
-		defer func(began time.Time) { t.limit.leave(time.Since(began), b.bytes) }(time.Now())
+		defer func(began time.Time) { t.limit.leave(time.Since(began), isFull) }(time.Now())
 	}
 	if !rb.deliver(ctx, b, t.view, t.view.Receivers) {
 		t.stopped.Store(true)
