@@ -176,12 +176,18 @@ func (s *Server) removeOutdated(cmd *command) {
 	}
 }
 
-// count increments or decrements a number.
-func (s *Server) count(cmd *command) (node.Item, error) {
+// countUpdate returns the update of a verbCount.
+func (cmd *command) countUpdate() node.Update {
 	u := cmd.update
 	if cmd.creates && !cmd.created.past {
 		u.Create, u.TTL = true, cmd.created.ttl
 	}
+	return u
+}
+
+// count increments or decrements a number.
+func (s *Server) count(cmd *command) (node.Item, error) {
+	u := cmd.countUpdate()
 	item, err := s.change(cmd.key, u)
 	switch {
 	case isMissing(err) && cmd.created.past && u.CAS == 0:

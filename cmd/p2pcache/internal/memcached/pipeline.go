@@ -7,10 +7,10 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 )
 
-// A client may send commands without waiting for their replies. Then a run of gets, or of sets or
-// deletes of different keys, waits in a queue and goes to the owners together. A run has one verb.
-// Every other command waits until all earlier ones have ended, so that a lock is not released
-// before the data is stored. Replies are in the order of the commands.
+// A client may send commands without waiting for their replies. Then a run of gets, or of plain
+// writes of different keys, waits in a queue and goes to the owners together. A run has one kind of
+// command. Every other command waits until all earlier ones have ended, so that a lock is not
+// released before the data is stored. Replies are in the order of the commands.
 
 // maxQueued is how many commands run together.
 const maxQueued = 256
@@ -18,7 +18,7 @@ const maxQueued = 256
 // queue has the commands that have arrived and are yet to run. All have the same verb.
 type queue struct {
 	commands []command
-	written  map[string]struct{} // the keys of sets or deletes
+	written  map[string]struct{} // the keys of writes
 	updates  []node.KeyUpdate    // memory for running them
 	bytes    int                 // of their values, which are taken from the server's budget
 }
@@ -57,14 +57,16 @@ func (q *queue) fits(cmd *command) bool {
 		return true
 	}
 	_, repeated := q.written[cmd.key]
-	return len(q.commands) < maxQueued && q.commands[0].verb == cmd.verb && !repeated
+	first := &q.commands[0]
+	isSameKind := first.verb == cmd.verb && first.update.Op == cmd.update.Op
+	return len(q.commands) < maxQueued && isSameKind && !repeated
 }
 
 // enqueue adds a command to the queue. It returns false if the command must run by itself.
 func (c *conn) enqueue(cmd *command) bool {
 	q := &c.queue
 	switch {
-	case cmd.err != nil || cmd.creates || cmd.recache.ttl > 0:
+	case cmd.err != nil || (cmd.creates && cmd.verb != verbCount) || cmd.recache.ttl > 0:
 		return false
 	case cmd.verb == verbGet:
 	case cmd.isPlainWrite():
@@ -80,16 +82,31 @@ func (c *conn) enqueue(cmd *command) bool {
 	return true
 }
 
-// isPlainWrite reports whether a command is a set or a delete without a condition.
+// isPlainWrite reports whether a command is a set, delete, touch, incr or decr that takes one
+// update without a CAS number.
 func (cmd *command) isPlainWrite() bool {
-	isSet := cmd.verb == verbStore && cmd.update.Op == node.Put && !cmd.expires.past
-	return (isSet || cmd.verb == verbDelete) && cmd.update.CAS == 0
+	if cmd.update.CAS != 0 || cmd.expires.past {
+		return false
+	}
+	switch cmd.verb {
+	case verbStore:
+		return cmd.update.Op == node.Put
+	case verbCount:
+		return !cmd.touches && !cmd.created.past
+	default:
+		return cmd.verb == verbDelete || cmd.verb == verbTouch
+	}
 }
 
 // plainUpdate returns the update of a plain write.
 func (cmd *command) plainUpdate() node.Update {
-	if cmd.verb == verbDelete {
+	switch cmd.verb {
+	case verbDelete:
 		return node.Update{Op: node.Delete}
+	case verbTouch:
+		return node.Update{Op: node.Touch, TTL: cmd.expires.ttl}
+	case verbCount:
+		return cmd.countUpdate()
 	}
 	update := cmd.update
 	update.TTL = cmd.expires.ttl
@@ -103,9 +120,16 @@ func (c *conn) runQueued() {
 	case len(q.commands) == 0:
 		return
 	case q.commands[0].verb == verbGet:
-		c.runGets(q.commands)
+		c.runFetching(q.commands, (*conn).getAll)
+	case q.commands[0].verb == verbTouch: // its update returns the value
+		c.runFetching(q.commands, (*conn).writeAll)
 	default:
-		c.runWrites(q.commands)
+		c.writeAll(q.commands)
+		for i := range q.commands {
+			c.finish(&q.commands[i])
+		}
+	}
+	if len(q.written) > 0 {
 		c.server.arriving.giveBack(q.bytes)
 		clear(q.written)
 	}
@@ -113,8 +137,8 @@ func (c *conn) runQueued() {
 	q.commands, q.bytes = q.commands[:0], 0
 }
 
-// runWrites runs plain writes together.
-func (c *conn) runWrites(writes []command) {
+// writeAll runs plain writes together.
+func (c *conn) writeAll(writes []command) {
 	updates := c.queue.updates[:0]
 	for i := range writes {
 		updates = append(updates, node.KeyUpdate{Key: writes[i].key, Update: writes[i].plainUpdate()})
@@ -126,36 +150,39 @@ func (c *conn) runWrites(writes []command) {
 			c.server.removeOutdated(&writes[i])
 		}
 	})
-	for i := range writes {
-		c.finish(&writes[i])
-	}
 	clear(updates)
 	c.queue.updates = updates
 }
 
-// runGets fetches and writes the values in batches: see leavingValues.
-func (c *conn) runGets(gets []command) {
-	if len(gets) == 1 {
-		c.runAlone(&gets[0])
+// runFetching runs commands that fetch values, and replies to them, in batches: see leavingValues.
+func (c *conn) runFetching(cmds []command, runAll func(*conn, []command)) {
+	if len(cmds) == 1 {
+		c.runAlone(&cmds[0])
 		return
 	}
 	leaving, longest := c.server.leaving, 0
-	for len(gets) > 0 && !c.over {
-		n, reserved := leaving.reserve(len(gets), longest)
-		bytes, longestNow := c.fetch(gets[:n])
+	// A touch takes effect even if its client has left, as after noreply.
+	for len(cmds) > 0 && (!c.over || cmds[0].verb == verbTouch) {
+		n, reserved := leaving.reserve(len(cmds), longest)
+		runAll(c, cmds[:n])
+		bytes, longestNow := 0, 0
+		for i := range n {
+			length := len(cmds[i].item.Data)
+			bytes, longestNow = bytes+length, max(longestNow, length)
+		}
 		leaving.charge(bytes - reserved)
 		leaving.observe(longestNow)
 		for i := range n {
-			c.finish(&gets[i])
-			gets[i].item = node.Item{}
+			c.finish(&cmds[i])
+			cmds[i].item = node.Item{}
 		}
 		leaving.giveBack(bytes)
-		gets, longest = gets[n:], max(longest, longestNow)
+		cmds, longest = cmds[n:], max(longest, longestNow)
 	}
 }
 
-// fetch runs gets together. It returns the length of all values and that of the longest one.
-func (c *conn) fetch(gets []command) (bytes, longest int) {
+// getAll runs gets together.
+func (c *conn) getAll(gets []command) {
 	c.keys = c.keys[:0]
 	for i := range gets {
 		c.keys = append(c.keys, gets[i].key)
@@ -171,9 +198,7 @@ func (c *conn) fetch(gets []command) (bytes, longest int) {
 		if get.item = item; !found {
 			get.err = cmp.Or(ofKeys[get.key], ofAll, node.ErrNotFound)
 		}
-		bytes, longest = bytes+len(get.item.Data), max(longest, len(get.item.Data))
 	}
-	return bytes, longest
 }
 
 // splitByKey splits an error of GetItems. An error that names no key may be that of any.

@@ -39,7 +39,7 @@ func (c distant) UpdateMany(ctx context.Context, updates []node.KeyUpdate) {
 	updateEach(ctx, c, updates)
 }
 
-// These are runs of gets, and runs of sets or deletes of different keys.
+// These are runs of gets, and runs of one kind of plain write of different keys.
 func TestPipelineBatchesOnlyIndependentCommands(t *testing.T) {
 	var sets, gets, deletes, values strings.Builder
 	for i := range 200 {
@@ -65,7 +65,20 @@ func TestPipelineBatchesOnlyIndependentCommands(t *testing.T) {
 		"one key deleted twice":      {"set a 0 0 1\r\nx\r\ndelete a\r\ndelete a\r\n", "STORED\r\nDELETED\r\nNOT_FOUND\r\n", 3},
 		"meta deletes":               {"ms a 1 q\r\nx\r\nmd a q\r\nmd b Ob\r\nmn\r\n", "NF Ob\r\nMN\r\n", 2},
 		"a delete with a cas number": {"ms a 1\r\nx\r\nmd b\r\nmd a C99\r\nmn\r\n", "HD\r\nNF\r\nEX\r\nMN\r\n", 3},
-		"adds":                       {"add a 0 0 1\r\nx\r\nadd b 0 0 1\r\nx\r\n", "STORED\r\nSTORED\r\n", 2},
+		"counters": {
+			"ma a N0 J5 v\r\nma b N0 J7 v\r\nincr c 1\r\nincr a 1\r\nincr b 2\r\n",
+			"VA 1\r\n5\r\nVA 1\r\n7\r\nNOT_FOUND\r\n6\r\n9\r\n", 2,
+		},
+		"a decr waits for an incr":    {"incr a 1\r\ndecr b 1\r\n", "NOT_FOUND\r\nNOT_FOUND\r\n", 2},
+		"counters that set their TTL": {"ma a N0 T9 q\r\nma b N0 T9 q\r\nmn\r\n", "MN\r\n", 4},
+		"touches": {
+			"set a 0 0 1\r\nx\r\ntouch a 9\r\ntouch b 9\r\ntouch c 9\r\nmg a t\r\n",
+			"STORED\r\nTOUCHED\r\nNOT_FOUND\r\nNOT_FOUND\r\nHD t9\r\n", 3,
+		},
+		"a touch that expires its key": {
+			"set a 0 0 1\r\nx\r\ntouch b 9\r\ntouch a -1\r\nget a\r\n", "STORED\r\nNOT_FOUND\r\nTOUCHED\r\nEND\r\n", 4,
+		},
+		"adds": {"add a 0 0 1\r\nx\r\nadd b 0 0 1\r\nx\r\n", "STORED\r\nSTORED\r\n", 2},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			p, stop := startPiped(memcached.Config{Cache: distant{newCache()}, MaxValueBytes: 100})
