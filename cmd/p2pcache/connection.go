@@ -3,9 +3,11 @@ package main
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"net"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -45,6 +47,37 @@ func (s *session) withTimeout(ctx context.Context, ask func(context.Context, *se
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
 	return s.explain(ctx, ask(ctx, s))
+}
+
+// keysPerRound is how many of a command's arguments are written at a time. Concurrent requests
+// share system calls, here and between the members.
+const keysPerRound = 128
+
+// writeEach calls write for all keys, even if some fail, and returns those that have succeeded, in
+// order. Each round has the time limit of --timeout, and one that exceeds it is the last.
+func (s *session) writeEach(ctx context.Context, keys []string, write func(context.Context, string) error) (done []string, err error) {
+	errs := make([]error, len(keys))
+	for first := 0; first < len(keys); first += keysPerRound {
+		end := min(first+keysPerRound, len(keys))
+		deadline := time.Now().Add(s.timeout)
+		round, cancel := context.WithDeadline(ctx, deadline)
+		var writes sync.WaitGroup
+		for i := first; i < end; i++ {
+			writes.Go(func() { errs[i] = write(round, keys[i]) })
+		}
+		writes.Wait()
+		cancel()
+		for i := first; i < end; i++ {
+			if errs[i] == nil {
+				done = append(done, keys[i])
+			}
+		}
+		failed := errors.Join(errs[first:end]...)
+		if failed != nil && !time.Now().Before(deadline) {
+			return done, explainedError{s.timeoutError()}
+		}
+	}
+	return done, s.explain(ctx, errors.Join(errs...))
 }
 
 // newLongClientCommand returns a command that sends many requests, until it is done or interrupted.

@@ -26,7 +26,7 @@ For one key, print its TTL, or "forever" if it does not expire. For several, pri
 is not cached.`
 
 func newExistsCommand() *cobra.Command {
-	cmd := newClientCommand("exists", "GROUP KEY...", "Check whether keys are cached", func(ctx context.Context, s *session) error {
+	cmd := newCommandWithSession("exists", "GROUP KEY...", "Check whether keys are cached", func(ctx context.Context, s *session) error {
 		return s.printHeld(ctx, func(h *pages.HeldBy) string { return map[bool]string{true: "yes", false: "no"}[h != nil] })
 	})
 	cmd.Long = existsHelp
@@ -35,7 +35,7 @@ func newExistsCommand() *cobra.Command {
 }
 
 func newTTLCommand() *cobra.Command {
-	cmd := newClientCommand("ttl", "GROUP KEY...", "Print the remaining TTL of keys", func(ctx context.Context, s *session) error {
+	cmd := newCommandWithSession("ttl", "GROUP KEY...", "Print the remaining TTL of keys", func(ctx context.Context, s *session) error {
 		return s.printHeld(ctx, remainingLife)
 	})
 	cmd.Long = ttlHelp
@@ -67,13 +67,19 @@ type heldKey struct {
 }
 
 // printHeld prints what the cluster holds of each key, as describe says it. It returns an error
-// that names the keys that are not held.
+// that names the keys that are not held. Each key has the time limit of --timeout.
 func (s *session) printHeld(ctx context.Context, describe func(*pages.HeldBy) string) error {
 	var absent []error
 	for _, key := range s.args[1:] {
-		held, err := s.held(ctx, key)
+		var held *pages.HeldBy
+		err := s.withTimeout(ctx, func(ctx context.Context, s *session) (err error) {
+			if held, err = s.held(ctx, key); err != nil {
+				return fmt.Errorf("%s %s %.80q: %w", s.cmd.Name(), s.args[0], key, err)
+			}
+			return nil
+		})
 		if err != nil {
-			return fmt.Errorf("%s %s %.80q: %w", s.cmd.Name(), s.args[0], key, err)
+			return err
 		}
 		if held == nil {
 			absent = append(absent, mistake.Silent{Err: node.ErrNotFound})

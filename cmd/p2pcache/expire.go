@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -22,7 +21,7 @@ Nothing is loaded from the origin. Keys that are not cached are reported, and th
 const expireUsage = "GROUP KEY... TTL"
 
 func newExpireCommand() *cobra.Command {
-	cmd := newClientCommand("expire", expireUsage, "Set the TTL of cached keys", expire)
+	cmd := newCommandWithSession("expire", expireUsage, "Set the TTL of cached keys", expire)
 	cmd.SuggestFor = []string{"touch"}
 	cmd.Args = expireArguments
 	cmd.Long = expireHelp
@@ -44,23 +43,24 @@ func expireArguments(cmd *cobra.Command, args []string) error {
 func expire(ctx context.Context, s *session) error {
 	group, keys := s.args[0], s.args[1:len(s.args)-1]
 	ttl, err := setting.ParsePositiveDuration(s.args[len(s.args)-1])
-	errs := []error{err} // nil, because the arguments were checked
-	for _, key := range keys {
-		if err := s.expire(ctx, group, key, ttl); err != nil {
-			errs = append(errs, fmt.Errorf("expire %s %.80q: %w", group, key, err))
-		}
-	}
-	return errors.Join(errs...)
-}
-
-func (s *session) expire(ctx context.Context, group, key string, ttl time.Duration) error {
-	if _, err := s.client.Update(ctx, group, key, node.Update{Op: node.Touch, TTL: ttl}); err != nil {
+	if err != nil {
 		return err
 	}
-	if !s.json {
+	done, err := s.writeEach(ctx, keys, func(ctx context.Context, key string) error {
+		if _, err := s.client.Update(ctx, group, key, node.Update{Op: node.Touch, TTL: ttl}); err != nil {
+			return fmt.Errorf("expire %s %.80q: %w", group, key, err)
+		}
 		return nil
+	})
+	if !s.json {
+		return err
 	}
-	return s.printJSON(expiring{keyOf(group, key), pages.Seconds(ttl)})
+	for _, key := range done {
+		if failed := s.printJSON(expiring{keyOf(group, key), pages.Seconds(ttl)}); failed != nil {
+			return errors.Join(err, failed)
+		}
+	}
+	return err
 }
 
 // expiring is the JSON output of expire for one key.

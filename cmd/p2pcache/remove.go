@@ -29,7 +29,7 @@ func newRemoveCommand() *cobra.Command {
 		case prefix != "":
 			return s.withTimeout(ctx, func(ctx context.Context, s *session) error { return removePrefix(ctx, s, prefix) })
 		case len(s.args) > 1:
-			return s.withTimeout(ctx, remove)
+			return remove(ctx, s)
 		}
 		return s.untilInterrupted(ctx, func(ctx context.Context, s *session) error { return removeList(ctx, s, list, null) })
 	})
@@ -74,19 +74,17 @@ func removePrefix(ctx context.Context, s *session, prefix string) error {
 
 // remove removes all keys, even if some of them fail.
 func remove(ctx context.Context, s *session) error {
-	done := removed{Group: s.args[0]}
-	var errs []error
-	for _, key := range s.args[1:] {
+	group := s.args[0]
+	done, err := s.writeEach(ctx, s.args[1:], func(ctx context.Context, key string) error {
 		if err := s.remove(ctx, key); err != nil {
-			errs = append(errs, removeError(s.args[0], key, err))
-			continue
+			return removeError(group, key, err)
 		}
-		done.Removed++
-	}
+		return nil
+	})
 	if s.json {
-		errs = append(errs, s.printJSON(done))
+		err = errors.Join(err, s.printJSON(removed{Group: group, Removed: int64(len(done))}))
 	}
-	return errors.Join(errs...)
+	return err
 }
 
 func (s *session) remove(ctx context.Context, key string) error {

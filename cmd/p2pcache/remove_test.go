@@ -1,9 +1,15 @@
 package main_test
 
 import (
+	"context"
 	"net/http"
+	"net/http/httptest"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
+
+	"github.com/p2pcache/p2pcache/transport"
 )
 
 func TestAListOfKeysIsRemoved(t *testing.T) {
@@ -67,5 +73,55 @@ func TestKeysAreRemovedAsTheyArrive(t *testing.T) {
 	rm.interrupt()
 	if r := rm.result(); r.code != 1 || r.err != "p2pcache: rm notes: interrupted\n" {
 		t.Errorf("exit %d, %q; want 1 and that it was interrupted", r.code, r.err)
+	}
+}
+
+// delayedWrites is a member that accepts each write when the function has returned.
+type delayedWrites func(context.Context)
+
+func (wait delayedWrites) MaxValueBytes(string) (int, bool) { return 1 << 10, true }
+
+func (wait delayedWrites) Serve(ctx context.Context, _ transport.Request) transport.Response {
+	wait(ctx)
+	return transport.Response{}
+}
+
+func serveWrites(t *testing.T, wait delayedWrites) (addr string) {
+	t.Helper()
+	member := transport.NewServer(transport.ServerConfig{Handler: wait})
+	s := httptest.NewServer(member)
+	t.Cleanup(s.Close)
+	t.Cleanup(func() { member.Close() })
+	return s.Listener.Addr().String()
+}
+
+// The member answers no request before a second one has arrived.
+func TestKeysInArgumentsAreWrittenConcurrently(t *testing.T) {
+	for _, args := range [][]string{{"rm", "notes", "a", "b"}, {"expire", "notes", "a", "b", "1m"}} {
+		var arrived atomic.Int64
+		both := make(chan struct{})
+		server := serveWrites(t, func(ctx context.Context) {
+			if arrived.Add(1) == 2 {
+				close(both)
+			}
+			select {
+			case <-both:
+			case <-ctx.Done():
+			}
+		})
+		want(t, p2p("", append(args, "--server", server, "--timeout", waitTimeout.String())...), 0, "")
+	}
+}
+
+func TestRemoveStopsAtAMemberThatDoesNotRespond(t *testing.T) {
+	var arrived atomic.Int64
+	server := serveWrites(t, func(context.Context) {
+		arrived.Add(1)
+		<-t.Context().Done() // a reply at the deadline would count as a success
+	})
+	args := []string{"rm", "notes", "--server", server, "--timeout", "50ms", "--json"}
+	r := p2p("", append(args, slices.Repeat([]string{"k"}, 2000)...)...)
+	if r.code != 1 || !strings.Contains(r.err, "no response from") || !strings.Contains(r.out, `"removed":0`) || arrived.Load() > 500 {
+		t.Errorf("got %v after %d requests", r, arrived.Load())
 	}
 }
