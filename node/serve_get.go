@@ -39,8 +39,7 @@ func (p *peerGet) serveCached(key string, maxReply int, resp *transport.Response
 	if v.Visible {
 		served = !isTooLong(&v, maxReply) && p.answerEntry(g.space.Hash(key), key, &v, &reply)
 	} else {
-		hash := g.space.Hash(key)
-		served = p.answerUnstored(hash, key, &reply) || p.answerMissing(hash, key, &reply)
+		served = p.answerUnstored(g.space.Hash(key), key, &reply)
 	}
 	if served {
 		reply.Encode(resp)
@@ -131,7 +130,7 @@ func (p *peerGet) answerMissing(hash uint64, key string, reply *message.GetReply
 func (p *peerGet) answerUnstored(hash uint64, key string, reply *message.GetReply) bool {
 	a, ok := p.group.generate(hash, key)
 	if !ok {
-		return p.answerWithLease(hash, key, reply)
+		return p.answerWithLease(hash, key, reply) || p.answerMissing(hash, key, reply)
 	}
 	*reply = p.replyWith(hash, key, &a, nil)
 	return true

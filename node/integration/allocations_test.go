@@ -94,6 +94,19 @@ func TestAColdGetManyStartsNoGoroutineForEachKey(t *testing.T) {
 	}
 }
 
+func TestGetManyStartsNoLoadInAGroupWithoutAnOrigin(t *testing.T) {
+	allocs, _ := costOfMisses(t, 2, 500, node.GroupConfig{}, func(g *node.Group, keys []string) error {
+		found, err := g.GetMany(t.Context(), keys)
+		if len(found) > 0 {
+			t.Errorf("found %d keys in an empty group", len(found))
+		}
+		return err
+	})
+	if allocs > 4 {
+		t.Errorf("%v allocations for each missing key", allocs)
+	}
+}
+
 // A Get from a peer allocates the value, and nothing else on either node.
 func TestAGetFromAPeerAllocatesLittle(t *testing.T) {
 	nodes := nodetest.Start(t, 2)
