@@ -149,21 +149,35 @@ func (c *Client) GetItem(ctx context.Context, group, key string) (Item, error) {
 // MiB. Use [Value.Clone] to retain one of them for long.
 func (c *Client) GetMany(ctx context.Context, group string, keys []string) (map[string]Value, error) {
 	all := collector[Value]{values: make(map[string]Value, len(keys))}
-	for some := range slices.Chunk(keys, transport.MaxKeys) {
+	err := c.getBatches(ctx, group, keys, transport.MaxKeys, &all)
+	return all.values, errors.Join(append(all.errs, err)...)
+}
+
+// getBatches gets keys in batches of a size. It stops at the first request that fails as a whole.
+func (c *Client) getBatches(ctx context.Context, group string, keys []string, size int, all *collector[Value]) error {
+	for some := range slices.Chunk(keys, size) {
 		resp, err := c.do(ctx, transport.Request{Op: transport.GetMany, Group: group, Keys: some})
 		if err != nil {
-			all.errs = append(all.errs, err)
-			break
+			return err
 		}
+		var omitted []string // the reply had no room for them
 		for i, item := range resp.Items {
-			v, err := Value{Data: keystate.Share(item.Value), TTL: item.TTL}, errorOf(message.FailureOf(&item))
-			if item.Code == transport.Omitted { // the reply had no room for it
-				v, err = c.Get(ctx, group, some[i])
+			if item.Code == transport.Omitted {
+				omitted = append(omitted, some[i])
+			} else {
+				all.add(some[i], Value{Data: keystate.Share(item.Value), TTL: item.TTL}, errorOf(message.FailureOf(&item)))
 			}
-			all.add(some[i], v, err)
+		}
+		if fit := len(some) - len(omitted); fit <= 1 {
+			for _, key := range omitted {
+				v, err := c.Get(ctx, group, key)
+				all.add(key, v, err)
+			}
+		} else if err := c.getBatches(ctx, group, omitted, fit, all); err != nil {
+			return err
 		}
 	}
-	return all.values, errors.Join(all.errs...)
+	return nil
 }
 
 // Set stores a value, like [Group.Set]. If it fails, the client asks the member to invalidate the

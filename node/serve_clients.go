@@ -264,7 +264,7 @@ func (r clientRequest) get(ctx context.Context) transport.Response {
 }
 
 // getMany gets no more values at a time than the reply has room for, and omits the others. The
-// client then asks for those one by one.
+// client then asks for those again.
 func (r clientRequest) getMany(ctx context.Context) transport.Response {
 	g := r.group
 	items := make([]transport.Response, len(r.Keys))

@@ -105,6 +105,29 @@ func TestAClientGetsManyKeysAtOnce(t *testing.T) {
 	})
 }
 
+func TestAClientGetsOmittedValuesInBatches(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(1)
+		g := nodetest.Group(t, nodes, "pages", node.GroupConfig{MaxBytes: 256 << 20})[0]
+		keys, page := testKeys(600), strings.Repeat("x", 60<<10) // too much for two replies
+		for _, key := range keys {
+			mustSet(t, g, key, page+key)
+		}
+		const delay = 10 * time.Millisecond
+		s.delayRequestsTo(nodes[0], delay)
+		c, began := s.client(node.ClientConfig{Server: nodes[0].Self().HTTPAddr}), time.Now()
+		found, err := c.GetMany(t.Context(), "pages", keys)
+		if trips := time.Since(began) / (2 * delay); err != nil || trips > 180 {
+			t.Errorf("got %v after the time of %d round trips", err, trips)
+		}
+		for _, key := range keys {
+			if found[key].String() != page+key {
+				t.Fatalf("%q has a wrong value of %d bytes", key, len(found[key].Data))
+			}
+		}
+	})
+}
+
 func TestOriginErrorTextReachesClientsIfEnabled(t *testing.T) {
 	nodes := nodetest.Start(t, 2)
 	o := &origin{answer: func(context.Context, string) (node.Value, error) { return node.Value{}, errors.New("table is gone") }}
