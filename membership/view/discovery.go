@@ -226,7 +226,7 @@ func (n *Node) helloFor(to ID, knows uint64) *Hello {
 	h := n.hello()
 	switch {
 	case n.view.Has(to) || n.isEstablished():
-		h.Log, h.Progress = n.history.log(knows), n.Progress
+		h.Log, h.Progress = n.history.log(knows), n.progressForPeer()
 	case n.known != nil:
 		h.Log = n.known.log(knows)
 	}
@@ -284,7 +284,7 @@ func (n *Node) onLog(from Peer, h *Hello) {
 	}
 	switch {
 	case n.view.Tag == last.Tag:
-		n.learn(h.Progress)
+		n.learnFromPeer(h.Progress)
 	case h.Standing.Established && !n.isEstablished():
 		n.rememberIfNewer(views, h.Standing)
 	}
@@ -363,5 +363,5 @@ func (n *Node) onInvite(from Peer, theirs Standing) {
 		n.renew()
 	}
 	n.applied = application{theirs, n.now}
-	n.send(from, Message{Join: &Join{Cluster: theirs.Cluster, Profile: n.profile, Wrote: n.wrote}})
+	n.send(from, Message{Join: &Join{Cluster: theirs.Cluster, Profile: n.profile, Wrote: n.wrote.olderBy(n.now)}})
 }

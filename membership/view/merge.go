@@ -1,6 +1,9 @@
 package view
 
-import "math"
+import (
+	"cmp"
+	"time"
+)
 
 // The winner of a merge cannot know which keys the loser has written, so it drops all that it can
 // reload. Its entries without an origin stay, which is an exception in docs/trust.md. It cannot
@@ -20,11 +23,24 @@ import "math"
 // Moment is a point in the life of a cluster. The zero value stands for never.
 type Moment struct {
 	Cluster uint64
-	Clock   uint64 // see Progress.Clock
+
+	// Age counts until the call or the message that has the Moment. In a Node, it counts until the
+	// Time 0. Timestamps would not do, because the clocks of two clusters may differ by any amount.
+	Age time.Duration
+
+	// IsOngoing is for a cluster that this process has given up, and that may still run.
+	IsOngoing bool `json:",omitzero"`
 }
 
-// ongoing is the Moment.Clock of a cluster that this process has given up, and that may still run.
-const ongoing = math.MaxUint64
+func (m Moment) isNever() bool { return m.Cluster == 0 }
+
+// olderBy returns the moment as seen after some more time, which may be negative.
+func (m Moment) olderBy(d time.Duration) Moment {
+	if !m.isNever() {
+		m.Age += d
+	}
+	return m
+}
 
 // NoteWrite records that this member acknowledges a write. If its cluster later loses a merge, the
 // winner drops what it can reload.
@@ -38,19 +54,24 @@ func (n *Node) NoteWrite(now Time) {
 }
 
 // NoteRestore records that this member is about to restore entries that were saved at a moment. It
-// must store them only in a later view, so that each leader knows by then.
+// must store them only in a later view, so that each leader knows by then. saved.Cluster is 0 if
+// the entries reflect no write.
 func (n *Node) NoteRestore(now Time, saved Moment) {
 	n.setClock(now)
-	n.learn(Progress{Restored: saved})
+	saved.Cluster = cmp.Or(saved.Cluster, n.view.Cluster)
+	n.learnFromPeer(Progress{Restored: saved})
 	n.settle()
 }
 
-// LastWrite returns [Config.Wrote] for the next process of this member. clock is its present one.
-func (n *Node) LastWrite(clock uint64) Moment {
-	if n.Wrote {
-		return Moment{n.view.Cluster, clock}
+// LastWrite returns [Config.Wrote] for the next process of this member.
+func (n *Node) LastWrite(now Time) Moment {
+	switch {
+	case n.Wrote:
+		return Moment{Cluster: n.view.Cluster}
+	case n.wrote.IsOngoing:
+		return Moment{Cluster: n.wrote.Cluster}
 	}
-	return Moment{n.wrote.Cluster, min(n.wrote.Clock, clock)}
+	return n.wrote.olderBy(now)
 }
 
 // passOnWrites makes the earlier writes of this member those of its founded cluster, whose entries
@@ -58,9 +79,9 @@ func (n *Node) LastWrite(clock uint64) Moment {
 // alone may be about to return to the cluster that has acknowledged them.
 func (n *Node) passOnWrites() {
 	switch {
-	case n.wrote.Clock == ongoing:
+	case n.wrote.IsOngoing:
 		n.Wrote, n.wrote = true, Moment{}
-	case n.wrote.Clock != 0 && len(n.view.Members) > 1:
+	case !n.wrote.isNever() && len(n.view.Members) > 1:
 		n.wrote.Cluster = n.view.Cluster
 	}
 }
@@ -68,18 +89,18 @@ func (n *Node) passOnWrites() {
 // mayHaveMissed reports whether this cluster's entries may be older than the writes of a joiner.
 func (n *Node) mayHaveMissed(wrote Moment) bool {
 	switch {
-	case wrote.Cluster == n.view.Cluster:
+	case wrote.isNever(), wrote.Cluster == n.view.Cluster:
 		return false
-	case wrote.Clock == ongoing:
+	case wrote.IsOngoing:
 		return true
 	}
 	saved := n.Restored
-	return saved.Clock != 0 && wrote.Cluster != saved.Cluster && wrote.Clock > saved.Clock
+	return !saved.isNever() && wrote.Cluster != saved.Cluster && wrote.Age <= saved.Age
 }
 
 // earlier returns the earlier of two moments.
 func earlier(a, b Moment) Moment {
-	if a.Clock == 0 || (b.Clock != 0 && b.Clock < a.Clock) {
+	if a.isNever() || (!b.isNever() && b.Age > a.Age) {
 		return b
 	}
 	return a

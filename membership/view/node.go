@@ -69,7 +69,7 @@ func New(now Time, cfg Config) *Node {
 	n := &Node{cfg: cfg, now: now, started: now, awake: now, profile: cfg.Profile}
 	n.rand = rand.New(rand.NewPCG(cfg.Process, 0))
 	n.self.Process = cfg.Process
-	n.seeds, n.wrote = cfg.Seeds, cfg.Wrote
+	n.seeds, n.wrote = cfg.Seeds, cfg.Wrote.olderBy(-now)
 	n.renew()
 	n.settle()
 	return n
@@ -191,7 +191,7 @@ func (n *Node) handle(m Message) {
 }
 
 func (n *Node) handleInView(m Message) {
-	n.learn(m.Progress)
+	n.learnFromPeer(m.Progress)
 	from := m.From
 	switch {
 	case m.Beat != nil && from.ID == n.view.Leader:
@@ -263,7 +263,7 @@ func (n *Node) install(v *View, isLast bool) {
 // cluster.
 func (n *Node) renew() {
 	if n.Wrote {
-		n.wrote = Moment{n.view.Cluster, ongoing}
+		n.wrote = Moment{Cluster: n.view.Cluster, IsOngoing: true}
 	}
 	if n.view != nil && n.isEstablished() {
 		n.former, n.known = n.history, n.history
@@ -300,7 +300,7 @@ func (n *Node) send(to Peer, m Message) {
 
 // sendInView sends a message that is valid only in the current view.
 func (n *Node) sendInView(to Peer, m Message) {
-	m.View, m.Progress = n.view.Tag, n.Progress
+	m.View, m.Progress = n.view.Tag, n.progressForPeer()
 	n.send(to, m)
 }
 

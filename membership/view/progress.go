@@ -72,7 +72,19 @@ func (n *Node) beginProgress() {
 	n.pending = append(n.pending, next)
 }
 
-// learn adds what another member of the same cluster knows.
+// progressForPeer returns the Progress for a message.
+func (n *Node) progressForPeer() Progress {
+	p := n.Progress
+	p.Restored = p.Restored.olderBy(n.now)
+	return p
+}
+
+// learnFromPeer adds what another member of the same cluster knows.
+func (n *Node) learnFromPeer(p Progress) {
+	p.Restored = p.Restored.olderBy(-n.now)
+	n.learn(p)
+}
+
 func (n *Node) learn(p Progress) {
 	n.Clock, n.Wrote = max(n.Clock, p.Clock), n.Wrote || p.Wrote
 	n.Restored = earlier(n.Restored, p.Restored)

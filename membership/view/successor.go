@@ -168,7 +168,7 @@ func (n *Node) admit(c *Change) {
 			continue
 		}
 		c.Put = append(c.Put, Member{ID: j.id, Profile: j.join.Profile, Joined: c.Number})
-		if n.mayHaveMissed(j.join.Wrote) {
+		if n.mayHaveMissed(j.join.Wrote.olderBy(-j.asked)) {
 			c.Drop = max(c.Drop, DropReloadable)
 		}
 	}

@@ -82,7 +82,9 @@ func TestSnapshotValuesSetApartStayUnlessRemoved(t *testing.T) {
 }
 
 // a had left when b stopped, so b restores without it. No process of a's cluster still runs then.
+// b's clock is ahead, so a's later writes have lower versions than b's snapshot.
 func TestSnapshotInvalidationsHoldWhenClustersRunInTurn(t *testing.T) {
+	isAhead := func(cfg *node.Config) { machineOf(cfg).ClockError = time.Minute }
 	for _, wrote := range []bool{true, false} {
 		simulate(t, func(t *testing.T, s simulation) {
 			o := echo()
@@ -91,12 +93,15 @@ func TestSnapshotInvalidationsHoldWhenClustersRunInTurn(t *testing.T) {
 			a.remove(keys)
 			mustEcho(t, a.g, keys)
 			stopInTurn(a, b)
+			b.start(nil, isAhead)
+			time.Sleep(2 * time.Second)
+			stopAll(b)
 			a.start(nil)
 			if wrote {
 				a.remove(keys)
 			}
 			stopAll(a)
-			b.start(nil)
+			b.start(nil, isAhead)
 			time.Sleep(2 * time.Second)
 			for _, invalidates := range []bool{wrote, false} {
 				a.start(b)

@@ -3,6 +3,7 @@ package authority
 import (
 	"context"
 	"sync/atomic"
+	"time"
 
 	"github.com/p2pcache/p2pcache/membership/view"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
@@ -106,7 +107,7 @@ func (n *Node) NoteRestore(saved view.Moment) {
 func (n *Node) LastWrite() view.Moment {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.machine.LastWrite(n.cfg.Clock.NowWrite())
+	return n.machine.LastWrite(n.clock(time.Now()))
 }
 
 // cohort counts the running writes that began between two seals.

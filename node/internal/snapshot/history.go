@@ -50,7 +50,8 @@ type history struct {
 	// These are from the snapshot, so their times are by the wall clock.
 	before         []*pb.Process // the latest first
 	forgottenUntil int64
-	wrote          view.Moment
+	wroteIn        uint64
+	wroteBy        int64
 }
 
 // member is a pb.Member.
@@ -279,7 +280,7 @@ func (n *Node) inherit(index *pb.Index) {
 	ended := last.Self.GetUntil()
 	n.mu.Lock()
 	n.history.before, n.history.forgottenUntil = index.Processes, last.ForgottenUntil
-	n.history.wrote = view.Moment{Cluster: index.WroteIn, Clock: index.WroteBy}
+	n.history.wroteIn, n.history.wroteBy = index.WroteIn, int64(index.WroteBy)
 	n.mu.Unlock()
 	n.cfg.Tasks.Go(func() {
 		if task.Sleep(n.cfg.Context, n.answersFor()) { // otherwise Commit still needs them
@@ -294,7 +295,10 @@ func (n *Node) inherit(index *pb.Index) {
 func (n *Node) LastWrite() view.Moment {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.history.wrote
+	if h := &n.history; h.wroteIn != 0 {
+		return view.Moment{Cluster: h.wroteIn, Age: since(h.wroteBy)}
+	}
+	return view.Moment{}
 }
 
 // answersFor returns for how long a member answers for an earlier process.

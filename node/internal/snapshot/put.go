@@ -61,7 +61,7 @@ func (p *putter) run(ctx context.Context) error {
 	}
 	p.drops = p.node.drops.Load()
 	if !k.IsIrreplaceable {
-		p.node.cfg.Authority.NoteRestore(view.Moment{Cluster: p.index.WroteIn, Clock: p.index.Version})
+		p.node.cfg.Authority.NoteRestore(view.Moment{Cluster: p.index.WroteIn, Age: since(p.writer.Self.GetUntil())})
 	}
 	release, err := k.Claim.HoldAnyKey(ctx)
 	if err != nil {

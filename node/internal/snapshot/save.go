@@ -213,7 +213,7 @@ func (s *Saver) commit(keepsOthers bool) (entries counts, err error) {
 	}
 	s.index.Version = n.cfg.Clock.NowWrite()
 	wrote := n.cfg.Authority.LastWrite()
-	s.index.WroteIn, s.index.WroteBy = wrote.Cluster, wrote.Clock
+	s.index.WroteIn, s.index.WroteBy = wrote.Cluster, uint64(now()-int64(wrote.Age))
 	s.index.Processes = n.processes()
 	own := s.index.Processes[0]
 	s.index.Stopped = stopOf(own, own.Self.Identity, s.index.Stopped)

@@ -36,7 +36,7 @@ type Index struct {
 	Processes []*Process `protobuf:"bytes,6,rep,name=processes,proto3" json:"processes,omitempty"`
 	Kept      []*Kept    `protobuf:"bytes,7,rep,name=kept,proto3" json:"kept,omitempty"`        // other files of the directory that belong to the snapshot
 	Spilled   bool       `protobuf:"varint,9,opt,name=spilled,proto3" json:"spilled,omitempty"` // the entries were evicted, so they may not fit beside the others
-	// A cluster of the member has acknowledged writes, whose versions are at most wrote_by.
+	// A cluster of the member has acknowledged writes, the last one by the time wrote_by.
 	WroteIn       uint64 `protobuf:"fixed64,11,opt,name=wrote_in,json=wroteIn,proto3" json:"wrote_in,omitempty"`
 	WroteBy       uint64 `protobuf:"fixed64,12,opt,name=wrote_by,json=wroteBy,proto3" json:"wrote_by,omitempty"`
 	unknownFields protoimpl.UnknownFields
