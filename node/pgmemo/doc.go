@@ -60,7 +60,7 @@
 // The [PostgreSQL guide] covers refused queries, outages and overhead. The [PostgreSQL reference]
 // covers migrations, permissions, backups and poolers.
 //
-// [consistency guarantees]: https://github.com/p2pcache/p2pcache/blob/HEAD/docs/trust.md
+// [consistency guarantees]: https://github.com/p2pcache/p2pcache/blob/HEAD/docs/postgres-reference.md
 // [PostgreSQL guide]: https://github.com/p2pcache/p2pcache/blob/HEAD/docs/postgres.md
 // [PostgreSQL reference]: https://github.com/p2pcache/p2pcache/blob/HEAD/docs/postgres-reference.md
 package pgmemo

@@ -121,7 +121,6 @@ type differentialCounts struct {
 	changed     int // comparisons whose right result differs from that of the last round
 	unchanged   int // comparisons of a value that had to stay cached
 	dying       int // comparisons after a kill, without waiting for the ring
-	excused     int // stale reads that docs/trust.md allows
 	stale       int
 	reloaded    int
 	retries     atomic.Int64
@@ -219,7 +218,7 @@ func (d *differential) runRound(fault func(*differential)) {
 
 	// The readers outlast the writers, so that Gets after Sync meet loads from before it.
 	reading, stopReading := context.WithCancel(d.t.Context())
-	readers := d.startReaders(reading, d.pool)
+	readers := d.startReaders(reading)
 	defer readers.Wait()
 	defer stopReading()
 	d.writeDuring(fault)
@@ -241,13 +240,13 @@ func (d *differential) sync() time.Time {
 }
 
 // startReaders fills the caches through each member until ctx ends.
-func (d *differential) startReaders(ctx context.Context, pool []*pooledLookup) *sync.WaitGroup {
+func (d *differential) startReaders(ctx context.Context) *sync.WaitGroup {
 	readers := new(sync.WaitGroup)
 	for _, m := range d.members {
 		r := seededRand(d.rand.Uint64())
 		readers.Go(func() {
 			for ctx.Err() == nil {
-				d.read(m, pickFrom(r, pool...).Lookup)
+				d.read(m, pickFrom(r, d.pool...).Lookup)
 				time.Sleep(time.Millisecond)
 			}
 		})
@@ -295,8 +294,6 @@ func (d *differential) burst(w *randomWriter) {
 	}
 }
 
-// awaitAgreement keeps out an exception in docs/trust.md: a member that cannot reach the owner of
-// a key may serve an older value.
 func (d *differential) awaitAgreement() {
 	dbtest.Eventually(d.t, "the members agree on the ring", d.isAgreed)
 }
@@ -333,7 +330,7 @@ func (d *differential) summary() string {
 	return fmt.Sprintf("seed %d, %d rounds: %d comparisons, %d served without a load, %d of changed results, "+
 		"%d that had to stay cached, %d while a member was dying; "+
 		"%d kills, %d crashes, %d switchovers, %d migrations during analyses, %d writes during loads, %d errors retried; "+
-		"%d stale reads, %d more within the guarantee's exceptions, %d needless loads",
+		"%d stale reads, %d needless loads",
 		*seedFlag, d.rounds, d.comparisons, d.cached, d.changed, d.unchanged, d.dying,
-		d.kills, d.crashes, d.switchovers, d.migrations, d.races, d.retries.Load(), d.stale, d.excused, d.reloaded)
+		d.kills, d.crashes, d.switchovers, d.migrations, d.races, d.retries.Load(), d.stale, d.reloaded)
 }

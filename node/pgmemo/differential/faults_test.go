@@ -197,10 +197,6 @@ func (d *differential) execUntilDone(sql string) {
 	dbtest.Check(d.t, d.retry(func() error { return dbtest.Try(d.t, d.database.address("app"), inPublic+sql) }))
 }
 
-// unreachableFor is how long docs/trust.md lets a member serve an older value of a key whose owner
-// it cannot reach.
-const unreachableFor = 5 * time.Second
-
 // killMember kills a member while it and another one are in Sync. It then writes, calls Sync and
 // compares, until the survivors have agreed on a ring without the victim.
 func (d *differential) killMember() {
@@ -232,12 +228,8 @@ func (d *differential) killMember() {
 // runRoundWhileDying is a round that does not wait for the ring.
 func (d *differential) runRoundWhileDying(beforeSync func()) {
 	d.rounds++
-
-	// The readers leave out the pages. A load of one may read an older value through the exception
-	// below, and pass it to later Gets.
-	flat := slices.DeleteFunc(slices.Clone(d.pool), func(l *pooledLookup) bool { return l.Kind == pageLookup })
 	reading, stopReading := context.WithCancel(d.t.Context())
-	readers := d.startReaders(reading, flat)
+	readers := d.startReaders(reading)
 	defer readers.Wait()
 	defer stopReading()
 	d.writeDuring(nil)
@@ -245,25 +237,10 @@ func (d *differential) runRoundWhileDying(beforeSync func()) {
 
 	beforeSync()
 	syncedAt := d.sync()
-	returnedAt := time.Now()
 	stopReading()
 
-	// An invalidation goes past a dead owner only on a member that has taken it off its ring. So
-	// the exception applies only while another member still has it there.
-	isDivided := d.isDivided()
-	c := d.ask(d.pool, syncedAt)
-	if stale := c.countStale(); isDivided && stale > 0 {
-		d.excused += stale
-		time.Sleep(time.Until(returnedAt.Add(unreachableFor)))
-		c = d.ask(d.pool, syncedAt)
-	}
 	d.dying += len(d.pool) * len(d.members)
-	d.findStaleReads(c)
-}
-
-func (d *differential) isDivided() bool {
-	all := d.statuses()
-	return slices.ContainsFunc(all, func(s MemberStatus) bool { return s.RingHash != all[0].RingHash })
+	d.findStaleReads(d.ask(d.pool, syncedAt))
 }
 
 // switchOver moves the database to a standby. The old primary keeps running as a read-only server,

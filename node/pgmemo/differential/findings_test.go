@@ -68,17 +68,6 @@ func (d *differential) answerAll(lookups []*pooledLookup, ask func(Lookup) (Answ
 	return answers, nil
 }
 
-func (c comparison) countStale() (count int) {
-	for j, answers := range c.served {
-		for i, got := range answers {
-			if got.Text != c.truth[j][i].Text {
-				count++
-			}
-		}
-	}
-	return count
-}
-
 func (d *differential) findStaleReads(c comparison) {
 	for i, l := range c.lookups {
 		for j, m := range d.members {

@@ -20,8 +20,8 @@
 // that the database has shown to its instance, so locks, queues and unique keys work as they do
 // without the cache. Once a write or a commit through the driver has returned, every instance sees
 // it, even if the instances cannot reach each other. The writes of other programs are seen within
-// 200 ms, so a read after a NOTIFY needs [Bypass] or [Config.Strict]. docs/trust.md lists the
-// exceptions.
+// 200 ms, so a read after a NOTIFY needs [Bypass] or [Config.Strict]. For the exceptions, see
+// docs/postgres-reference.md.
 //
 // No statement is refused. Whatever cannot be cached safely goes to the database: writes, locks,
 // volatile functions, unwatched tables, large results, and the queries of connections with another
