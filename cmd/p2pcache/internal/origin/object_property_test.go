@@ -221,9 +221,6 @@ func runHistory(t *testing.T, r route, seed uint64) (complete, cut int) {
 	random := rand.New(rand.NewPCG(seed, 2))
 	var clients [3]*partialDownload
 	for step := range 60 {
-		if r == bucket {
-			origin.AgeCredentialsOfObjects(g.from) // so that a renewal need not wait
-		}
 		if random.IntN(6) == 0 {
 			o.change()
 		}

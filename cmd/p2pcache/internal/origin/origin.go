@@ -69,7 +69,7 @@ func parse(c Config, log zerolog.Logger) (Origin, error) {
 	case c.isHTTP():
 		return parseHTTP(c)
 	case c.isS3():
-		return parseS3(c)
+		return parseS3(c, log)
 	}
 	return nil, fmt.Errorf("unknown origin type; use %s", Specs)
 }

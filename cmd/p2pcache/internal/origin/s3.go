@@ -14,6 +14,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	awsconfig "github.com/aws/aws-sdk-go-v2/config"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/rs/zerolog"
 
 	"github.com/p2pcache/p2pcache/internal/certfile"
 )
@@ -29,7 +30,7 @@ var s3Name = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,254}$`)
 
 // parseS3 returns the origin for a bucket: an HTTP service whose requests are signed. It reads the
 // AWS settings of the environment and their files, and does not use the network.
-func parseS3(c Config) (Origin, error) {
+func parseS3(c Config, log zerolog.Logger) (Origin, error) {
 	if c.Slashes == EncodeSlashes {
 		return nil, errors.New(`option "slashes: encode" is not supported for S3 origins; remove it`)
 	}
@@ -50,16 +51,16 @@ func parseS3(c Config) (Origin, error) {
 	if c, err = c.withAWSSettings(settings); err != nil {
 		return nil, err
 	}
-	return newS3Service(c, settings, bucket, path)
+	return newS3Service(c, settings, bucket, path, log)
 }
 
 // newS3Service returns the service for the objects of a bucket that have a path.
-func newS3Service(c Config, settings aws.Config, bucket, path string) (Origin, error) {
+func newS3Service(c Config, settings aws.Config, bucket, path string, log zerolog.Logger) (Origin, error) {
 	store, err := c.store()
 	if err != nil {
 		return nil, err
 	}
-	t := &s3Transport{bucket: bucket, region: c.Region, credentials: s3Credentials{region: c.Region}}
+	t := &s3Transport{bucket: bucket, region: c.Region, credentials: newS3Credentials(c.Region, log)}
 	t.client = newS3Client(c, settings, t)
 	base, err := c.bucketURL(t.client.Options(), bucket)
 	if err != nil {
@@ -109,7 +110,7 @@ func objectPath(prefix string) (string, error) {
 // loadAWSConfig reads the AWS settings of the environment. A region that is not empty overrides
 // theirs.
 func loadAWSConfig(ctx context.Context, region string, credentials aws.CredentialsProvider) (aws.Config, error) {
-	if err := checkAWSFiles(ctx); err != nil {
+	if _, err := readProfile(ctx); err != nil {
 		return aws.Config{}, fmt.Errorf("cannot load the AWS configuration: %w", err)
 	}
 	cfg, err := awsconfig.LoadDefaultConfig(ctx, awsconfig.WithRegion(region), awsconfig.WithCredentialsProvider(credentials),

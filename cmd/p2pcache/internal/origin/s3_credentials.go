@@ -1,10 +1,10 @@
 package origin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -12,18 +12,25 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	awsconfig "github.com/aws/aws-sdk-go-v2/config"
-	"github.com/aws/aws-sdk-go-v2/credentials/ec2rolecreds"
-	"github.com/aws/aws-sdk-go-v2/credentials/processcreds"
+	"github.com/aws/aws-sdk-go-v2/credentials"
+	"github.com/rs/zerolog"
 	"golang.org/x/sync/singleflight"
 )
 
-const (
-	// minSourceAge is how long a source of credentials is used even if S3 rejects them. Choosing it
-	// again may run a program or call a service.
-	minSourceAge = time.Second
+// The SDK caches credentials, and decides when to renew them. It leaves two gaps:
+//
+//   - It asks a source at each call if that has failed from the start, or if its credentials last
+//     for less than five minutes. So requests share the SDK's last answer for a while.
+//   - It reads the AWS settings once, and keeps the output of a program even if S3 rejects it. So
+//     after a failure or a rejection, the SDK starts over, as in a new process.
 
-	// renewalTimeout limits the time in which a new source must provide credentials.
-	renewalTimeout = 10 * time.Second
+const (
+	// The pause before the SDK starts over again doubles between these limits.
+	minSourcePause = time.Second
+	maxSourcePause = 10 * time.Second
+
+	// maxAnswerAge is the longest time for which requests share an answer of the SDK.
+	maxAnswerAge = time.Minute
 )
 
 var (
@@ -36,172 +43,179 @@ var (
 
 // errExpired marks a request that has failed only because the credentials are not renewed yet. That
 // says nothing about its key, so it is an outage and no refusal.
-var errExpired = errors.New("the AWS credentials have expired, and no new ones are available yet")
+var errExpired = errors.New("the AWS credentials have expired")
+
+var errNoAnswer = errors.New("the source of credentials has not answered yet")
 
 // s3Credentials gets credentials from the usual sources of the AWS SDK. It chooses the source at
 // the first request, so that a start does not depend on the network. It is safe for concurrent use.
 type s3Credentials struct {
 	region   string
-	choosing singleflight.Group
-	renewing singleflight.Group
-	source   atomic.Pointer[credentialSource] // nil if the next request must choose one
+	log      zerolog.Logger
+	updating singleflight.Group
+	last     atomic.Pointer[sdkAnswer]
 }
 
-// credentialSource is the source that the AWS settings named at some time.
-type credentialSource struct {
-	provider aws.CredentialsProvider // it caches and renews credentials; nil if there are none
-	chosen   time.Time               // just before the settings were read
+// sdkAnswer is what the SDK has last said about credentials.
+type sdkAnswer struct {
+	source      aws.CredentialsProvider // nil if it must be chosen
+	credentials aws.Credentials
+	failure     error     // why there are no credentials, or no newer ones
+	askAt       time.Time // when the SDK is asked again
+
+	pause       time.Duration // the last one
+	startOverAt time.Time     // the end of that pause
+}
+
+func newS3Credentials(region string, log zerolog.Logger) *s3Credentials {
+	c := &s3Credentials{region: region, log: log}
+	c.last.Store(&sdkAnswer{failure: errNoAnswer})
+	return c
 }
 
 // retrieve returns the credentials for a request. They have no keys if the settings rule out all
 // sources. A source that fails is an error: S3 would answer an unsigned request with 403, which may
 // count as "not found".
 func (c *s3Credentials) retrieve(ctx context.Context) (aws.Credentials, error) {
-	source, err := c.currentSource(ctx)
-	if err != nil || source.provider == nil {
-		return aws.Credentials{}, err
+	last := c.last.Load()
+	if time.Now().Before(last.askAt) {
+		return last.credentials, last.err()
 	}
-	credentials, err := source.provider.Retrieve(ctx)
-	if err == nil {
-		err = checkFIPSKeys(credentials)
-	}
-	if err == nil {
-		return credentials, nil
-	}
-	c.reset()
-	if _, ofProcess := errors.AsType[*processcreds.ProviderError](err); ofProcess {
-		// The SDK's error may quote the output of the program, which has the secret key.
-		err = errors.New("the AWS profile's credential_process command failed, or its output is not valid")
-	} else if isInstanceRole(source.provider) {
-		err = fmt.Errorf("%w; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_EC2_METADATA_DISABLED=true for a public bucket", err)
-	}
-	return aws.Credentials{}, err
-}
-
-func (c *s3Credentials) currentSource(ctx context.Context) (*credentialSource, error) {
-	if source := c.source.Load(); source != nil {
-		return source, nil
+	updated := c.update(last, c.ask)
+	if last.err() == nil && !last.credentials.Expired() {
+		return last.credentials, nil
 	}
 	select {
 	case <-ctx.Done():
-		return nil, ctx.Err()
-	case result := <-c.choosing.DoChan("", c.choose):
-		source, _ := result.Val.(*credentialSource)
-		return source, result.Err
+		return aws.Credentials{}, fmt.Errorf("%w: %w", ctx.Err(), cmp.Or(last.failure, errNoAnswer))
+	case <-updated:
+		last = c.last.Load()
+		return last.credentials, last.err()
 	}
 }
 
-// choose sets the source that the AWS settings name, and returns that *credentialSource.
-func (c *s3Credentials) choose() (any, error) {
-	source, err := c.namedSource()
-	if err == nil {
-		c.source.Store(source)
+// renew returns other credentials than those that S3 has rejected with an error code, or else the
+// same ones. The error tells why the source has no others, if it has failed. A missing key can
+// cause AccessDenied, and a proxy that rewrites a path can cause SignatureDoesNotMatch. So such
+// codes do not make a service issue credentials.
+func (c *s3Credentials) renew(ctx context.Context, used aws.Credentials, code string) (aws.Credentials, error) {
+	if used.Source == awsconfig.CredentialsSourceName { // the environment never changes
+		return used, nil
 	}
-	return source, err
-}
-
-// namedSource reads the AWS settings, and returns the source that they name.
-func (c *s3Credentials) namedSource() (*credentialSource, error) {
-	began := time.Now()
-	cfg, err := loadAWSConfig(context.Background(), c.region, nil)
-	if err != nil {
-		return nil, err
-	}
-	source := &credentialSource{provider: cfg.Credentials, chosen: began}
-	if isInstanceRole(cfg.Credentials) && strings.EqualFold(os.Getenv("AWS_EC2_METADATA_DISABLED"), "true") {
-		if os.Getenv("AWS_ACCESS_KEY_ID") != "" || os.Getenv("AWS_SECRET_ACCESS_KEY") != "" {
-			return nil, errors.New("only one of AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY is set")
-		}
-		source.provider = nil
-	}
-	return source, nil
-}
-
-// renew returns other credentials than those that S3 has refused with an error code, or false if
-// there are none. A missing key can cause AccessDenied, and a proxy that rewrites a path can cause
-// SignatureDoesNotMatch. So such codes never make a request wait, nor a service issue credentials.
-func (c *s3Credentials) renew(ctx context.Context, used aws.Credentials, code string) (aws.Credentials, bool) {
-	isInvalid := slices.Contains(invalidCredentialsCodes, code)
-	mayBeWrong := !used.HasKeys() || (code == "SignatureDoesNotMatch" && !used.CanExpire)
 	isFromFile := strings.HasPrefix(used.Source, "SharedConfigCredentials")
-	isConstant := used.Source == awsconfig.CredentialsSourceName // the environment
-	if isConstant || (!isInvalid && !mayBeWrong && !isFromFile) {
-		return aws.Credentials{}, false
+	if isFromFile || !used.HasKeys() {
+		if keys := keysInFiles(ctx); keys.HasKeys() {
+			source := credentials.StaticCredentialsProvider{Value: keys}
+			c.last.Store(&sdkAnswer{source: source, credentials: keys, askAt: time.Now().Add(shareFor(keys))})
+			return keys, nil
+		}
 	}
-	for refusedAt := time.Now(); ; {
-		source := c.source.Load()
-		current, isReplaced := c.replacementOf(ctx, used)
-		if isReplaced || source == nil || source.chosen.After(refusedAt) {
-			return current, isReplaced
+	isInvalid := slices.Contains(invalidCredentialsCodes, code) || used.Expired()
+	mayBeWrong := !used.HasKeys() || (code == "SignatureDoesNotMatch" && !used.CanExpire)
+	if !isInvalid && !mayBeWrong {
+		return used, nil
+	}
+	for rejected := time.Now(); ; {
+		last := c.last.Load()
+		if last.credentials.HasKeys() && !sameKeys(last.credentials, used) {
+			return last.credentials, nil
 		}
-		wait := minSourceAge - time.Since(source.chosen)
-		if wait > 0 && (!isInvalid || !sleep(ctx, wait)) {
-			return aws.Credentials{}, false
-		}
-		replace := func() (any, error) {
-			c.replace(source, isInvalid || mayBeWrong)
-			return nil, nil
+		if rejected.Before(last.startOverAt) {
+			return used, last.failure
 		}
 		select {
 		case <-ctx.Done():
-			return aws.Credentials{}, false
-		case <-c.renewing.DoChan("", replace): // one that began before the refusal may miss the new keys
+			return used, cmp.Or(last.failure, errNoAnswer)
+		case <-c.update(last, c.startOver):
 		}
 	}
 }
 
-// replacementOf returns the current credentials, and whether they are other keys than used.
-func (c *s3Credentials) replacementOf(ctx context.Context, used aws.Credentials) (aws.Credentials, bool) {
-	current, err := c.retrieve(ctx)
-	isSame := current.AccessKeyID == used.AccessKeyID && current.SecretAccessKey == used.SecretAccessKey &&
-		current.SessionToken == used.SessionToken
-	return current, err == nil && current.HasKeys() && !isSame
-}
-
-// replace chooses the source again, unless old has been replaced already. The old provider stays
-// unless the new one has keys, because a file may be half written or a service down. If anySource
-// is false, only keys in the files count.
-func (c *s3Credentials) replace(old *credentialSource, anySource bool) {
-	if c.source.Load() != old {
-		return
-	}
-	next := &credentialSource{provider: old.provider, chosen: time.Now()}
-	if anySource || c.filesHaveKeys() {
-		if named, err := c.namedSource(); err == nil && named.providesKeys() {
-			next.provider = named.provider
+// update replaces the answer last with the result of next, or joins the update that is running.
+// That outlasts its callers, so a source that is slower than a load still serves later ones.
+func (c *s3Credentials) update(last *sdkAnswer, next func(sdkAnswer) sdkAnswer) <-chan singleflight.Result {
+	return c.updating.DoChan("", func() (any, error) {
+		if c.last.Load() == last {
+			c.last.CompareAndSwap(last, new(next(*last)))
 		}
-	}
-	c.source.CompareAndSwap(old, next)
-}
-
-func (s *credentialSource) providesKeys() bool {
-	if s.provider == nil {
-		return false
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), renewalTimeout)
-	defer cancel()
-	credentials, err := s.provider.Retrieve(ctx)
-	return err == nil && credentials.HasKeys()
-}
-
-// filesHaveKeys reports whether the profile in the files of the AWS settings has keys of its own.
-func (c *s3Credentials) filesHaveKeys() bool {
-	cfg, _ := loadAWSConfig(context.Background(), c.region, aws.AnonymousCredentials{}) // broken files have none
-	return slices.ContainsFunc(cfg.ConfigSources, func(settings any) bool {
-		files, ok := settings.(awsconfig.SharedConfig)
-		return ok && files.Credentials.HasKeys()
+		return nil, nil
 	})
 }
 
-// reset makes the next request read the AWS settings again, because their files may have new keys.
-func (c *s3Credentials) reset() {
-	if source := c.source.Load(); source != nil && time.Since(source.chosen) >= minSourceAge {
-		c.source.CompareAndSwap(source, nil)
+// ask returns the answer that follows a.
+func (c *s3Credentials) ask(a sdkAnswer) sdkAnswer {
+	source, fresh, err := c.askSDK(a.source)
+	if err == nil {
+		if !sameKeys(fresh, a.credentials) || a.source == nil {
+			a.failure = nil
+		}
+		a.source, a.credentials, a.askAt = source, fresh, time.Now().Add(shareFor(fresh))
+		return a
 	}
+	if a.credentials.Expired() {
+		a.credentials = aws.Credentials{}
+	}
+	if a.credentials.HasKeys() {
+		logFailedRenewal(c.log, err)
+	}
+	a.beginPause()
+	a.source, a.failure, a.askAt = nil, err, a.startOverAt
+	return a
 }
 
-// isInstanceRole reports whether p asks the metadata service of EC2. The SDK chooses that if the
-// settings name no other source.
-func isInstanceRole(p aws.CredentialsProvider) bool {
-	return aws.IsCredentialsProvider(p, (*ec2rolecreds.Provider)(nil))
+// startOver returns the answer that follows a, whose credentials S3 has rejected. They stay unless
+// there are new ones, because a file may be half written or a service down.
+func (c *s3Credentials) startOver(a sdkAnswer) sdkAnswer {
+	source, fresh, err := c.askSDK(nil)
+	switch {
+	case err == nil && fresh.HasKeys():
+		a.source, a.credentials, a.failure, a.askAt = source, fresh, nil, time.Now().Add(shareFor(fresh))
+	case a.credentials.HasKeys():
+		a.failure = cmp.Or(err, errors.New("the AWS settings no longer name a source of credentials"))
+	}
+	a.beginPause()
+	return a
+}
+
+// askSDK returns a source and its credentials. If source is nil, the AWS settings name it.
+func (c *s3Credentials) askSDK(source aws.CredentialsProvider) (_ aws.CredentialsProvider, fresh aws.Credentials, err error) {
+	if source == nil {
+		if source, err = namedSource(c.region); err != nil {
+			return nil, fresh, err
+		}
+	}
+	fresh, err = askSource(source, c.log)
+	return source, fresh, err
+}
+
+// err returns why there are no credentials, or nil.
+func (a *sdkAnswer) err() error {
+	if a.credentials.HasKeys() {
+		return nil
+	}
+	return a.failure
+}
+
+func (a *sdkAnswer) beginPause() {
+	if time.Since(a.startOverAt) > maxSourcePause {
+		a.pause = 0
+	}
+	a.pause = min(max(2*a.pause, minSourcePause), maxSourcePause)
+	a.startOverAt = time.Now().Add(a.pause)
+}
+
+// shareFor returns for how long requests use credentials before the SDK is asked again.
+func shareFor(c aws.Credentials) time.Duration {
+	left := time.Until(c.Expires)
+	switch {
+	case !c.CanExpire:
+		return maxAnswerAge
+	case left <= 0: // S3 may still accept them, and if not, the SDK starts over
+		return maxSourcePause
+	}
+	return min(max(left/2, minSourcePause), left, maxAnswerAge)
+}
+
+func sameKeys(a, b aws.Credentials) bool {
+	return a.AccessKeyID == b.AccessKeyID && a.SecretAccessKey == b.SecretAccessKey && a.SessionToken == b.SessionToken
 }

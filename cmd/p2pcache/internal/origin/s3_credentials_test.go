@@ -65,12 +65,11 @@ func TestNewKeysInAFileAreUsedAfterS3RefusesTheOldOnes(t *testing.T) {
 		withoutKeys(t)
 		const profile = "[default]\naws_secret_access_key=s\naws_access_key_id="
 		awsFile(t, "AWS_SHARED_CREDENTIALS_FILE", profile+"old")
-		from, load := originOf(t, origin.Config{Spec: "s3://b"})
+		load := configured(t, origin.Config{Spec: "s3://b"})
 		wantFailure(t, load, "k", code)
 		if err := os.WriteFile(os.Getenv("AWS_SHARED_CREDENTIALS_FILE"), []byte(profile+"new"), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		origin.AgeCredentials(from)
 		wantData(t, load, "k", "")
 	}
 }
@@ -181,7 +180,7 @@ func TestCredentialsAreDroppedOnlyIfS3CallsThemInvalid(t *testing.T) {
 		fmt.Fprintf(w, `{"AccessKeyId": "id%d", "SecretAccessKey": "s", "Token": "t", "Expiration": %q}`,
 			issued.Add(1), time.Now().Add(6*time.Hour).Format(time.RFC3339))
 	}).URL)
-	for code, want := range map[string]int64{"AccessDenied": 1, "KeyTooLongError": 1, "SignatureDoesNotMatch": 1, "ExpiredToken": 3} {
+	for code, want := range map[string]int64{"AccessDenied": 1, "KeyTooLongError": 1, "SignatureDoesNotMatch": 1, "ExpiredToken": 2} {
 		issued.Store(0)
 		from, load := originOf(t, origin.Config{Spec: "s3://b"})
 		wantData(t, load, "k", "")

@@ -55,17 +55,10 @@ func (t *Throttle) Wait(path string) time.Duration { return t.t.wait(path) }
 // Note is note.
 func (t *Throttle) Note(path string, status int, sent time.Time) { t.t.note(path, status, sent) }
 
-// AgeCredentials makes an S3 origin's source of credentials old enough to be chosen again.
-func AgeCredentials(from Origin) { ageCredentials(from.(loggingOrigin).Origin.(service)) }
-
-// AgeCredentialsOfObjects is AgeCredentials for a group of objects.
-func AgeCredentialsOfObjects(from Objects) {
-	ageCredentials(from.(loggingObjects).from.(httpObjects).service)
-}
-
-func ageCredentials(s service) {
-	t := s.client.Transport.(*s3Transport)
-	if source := t.credentials.source.Load(); source != nil {
-		t.credentials.source.CompareAndSwap(source, &credentialSource{provider: source.provider, chosen: time.Now().Add(-minSourceAge)})
-	}
+// AgeCredentials ends the pauses in which an S3 origin does not ask for credentials.
+func AgeCredentials(from Origin) {
+	c := from.(loggingOrigin).Origin.(service).client.Transport.(*s3Transport).credentials
+	aged := *c.last.Load()
+	aged.askAt, aged.startOverAt = time.Time{}, time.Time{}
+	c.last.Store(&aged)
 }

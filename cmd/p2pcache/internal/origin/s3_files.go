@@ -7,24 +7,35 @@ import (
 	"fmt"
 	"os"
 
+	"github.com/aws/aws-sdk-go-v2/aws"
 	awsconfig "github.com/aws/aws-sdk-go-v2/config"
 )
 
 // maxAWSFileBytes limits the size of each file of the AWS settings.
 const maxAWSFileBytes = 16 << 20
 
-// checkAWSFiles rejects settings that name a file that is too large, or may never end. The SDK
-// reads these files whole and without a limit. It also rejects those that would make the SDK panic.
-// Other faults of the settings are left to it.
-func checkAWSFiles(ctx context.Context) error {
+// keysInFiles returns the keys that the AWS profile has now. There are none if it only uses them to
+// assume a role, or if its files are broken.
+func keysInFiles(ctx context.Context) aws.Credentials {
+	profile, err := readProfile(ctx)
+	if err != nil || profile.RoleARN != "" {
+		return aws.Credentials{}
+	}
+	return profile.Credentials
+}
+
+// readProfile returns the AWS profile. It rejects settings that name a file that is too large, or
+// may never end. The SDK reads these files whole and without a limit. It also rejects those that
+// would make the SDK panic. Other faults of the settings are left to it.
+func readProfile(ctx context.Context) (none awsconfig.SharedConfig, _ error) {
 	env, err := awsconfig.NewEnvConfig()
 	if err != nil {
-		return err
+		return none, err
 	}
 	configFile := cmp.Or(env.SharedConfigFile, awsconfig.DefaultSharedConfigFilename())
 	credentialsFile := cmp.Or(env.SharedCredentialsFile, awsconfig.DefaultSharedCredentialsFilename())
 	if err := checkSizes(configFile, credentialsFile); err != nil {
-		return err
+		return none, err
 	}
 	name := cmp.Or(env.SharedConfigProfile, awsconfig.DefaultSharedConfigProfile)
 	profile, _ := awsconfig.LoadSharedConfigProfile(ctx, name, func(o *awsconfig.LoadSharedConfigOptions) {
@@ -32,7 +43,7 @@ func checkAWSFiles(ctx context.Context) error {
 		o.CredentialsFiles = []string{credentialsFile}
 	})
 	if err := checkFIPSSettings(&env, &profile); err != nil {
-		return err
+		return none, err
 	}
 	paths := []string{
 		cmp.Or(env.CustomCABundle, profile.CustomCABundle),
@@ -42,7 +53,7 @@ func checkAWSFiles(ctx context.Context) error {
 	for p := &profile; p != nil; p = p.Source {
 		paths = append(paths, p.WebIdentityTokenFile)
 	}
-	return checkSizes(paths...)
+	return profile, checkSizes(paths...)
 }
 
 func checkSizes(paths ...string) error {

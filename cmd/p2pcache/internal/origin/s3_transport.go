@@ -41,7 +41,7 @@ type s3Transport struct {
 	header      http.Header // the operator's fields
 	next        http.RoundTripper
 	isNotFound  func(status int) bool
-	credentials s3Credentials
+	credentials *s3Credentials
 	throttle    throttle
 }
 
@@ -60,7 +60,7 @@ func (t *s3Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if wait := t.throttle.wait(r.URL.Path); wait > 0 && !sleep(ctx, wait) {
 		return nil, s3Error{fmt.Errorf("request delayed by S3 throttling: %w", ctx.Err())}
 	}
-	credentials, err := t.credentials.retrieve(untraced{ctx})
+	credentials, err := t.credentials.retrieve(ctx)
 	if err != nil {
 		return nil, s3Error{fmt.Errorf("no credentials for S3: %w", err)}
 	}
@@ -70,8 +70,11 @@ func (t *s3Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 		if !isRefused {
 			break
 		}
-		fresh, ok := t.credentials.renew(untraced{ctx}, call.credentials, code)
-		if !ok {
+		fresh, err := t.credentials.renew(ctx, call.credentials, code)
+		if err != nil {
+			return nil, notRenewedError(code, err)
+		}
+		if sameKeys(fresh, call.credentials) {
 			break
 		}
 		call = t.getObject(r, fresh)
@@ -85,6 +88,16 @@ func (t *s3Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 		return t.failure(call.reply, call.credentials)
 	}
 	return call.reply.Response, nil // for the SDK, a 304 is an error
+}
+
+// notRenewedError returns the error of a request whose credentials S3 has rejected with an error
+// code, if their source has failed.
+func notRenewedError(code string, cause error) error {
+	rejected := fmt.Errorf("S3 rejected the AWS credentials with %s", cmp.Or(code, "no error code"))
+	if slices.Contains(expiredCodes, code) {
+		rejected = fmt.Errorf("%s: %w", code, errExpired)
+	}
+	return s3Error{fmt.Errorf("%w, and their renewal failed: %w", rejected, cause)}
 }
 
 // getObject signs and sends a request, and returns the call that has ended.
@@ -134,7 +147,7 @@ func (t *s3Transport) failure(reply s3Reply, used aws.Credentials) (*http.Respon
 	answered := fmt.Errorf("HTTP status %s", reply.Status)
 	switch {
 	case slices.Contains(expiredCodes, code):
-		return nil, s3Error{fmt.Errorf("%w: %w", answered, errExpired)}
+		return nil, s3Error{fmt.Errorf("%w: %w, and no new ones are available yet", answered, errExpired)}
 	case status == http.StatusInternalServerError: // S3 documents it as temporary
 		return nil, s3Error{busyError{answered}}
 	case status <= http.StatusBadRequest && region != "" && region != t.region:
