@@ -239,7 +239,8 @@ func replyError(reply *http.Response, paused bool) error {
 	if isBusy(reply.StatusCode) && !paused {
 		answered = busyError{answered}
 	}
-	isSlowDown := strings.HasSuffix(reply.Status, " SlowDown") // see s3Transport
+	_, text, _ := strings.Cut(reply.Status, " ")
+	isSlowDown := isThrottlingCode(text) // see s3Transport
 	return statusError{answered, reply.StatusCode, paused || isSlowDown || reply.StatusCode == http.StatusTooManyRequests}
 }
 

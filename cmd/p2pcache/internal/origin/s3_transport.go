@@ -12,12 +12,27 @@ import (
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
+	awsretry "github.com/aws/aws-sdk-go-v2/aws/retry"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 )
 
 // missingKeyCodes are the error codes that a missing key can cause. S3 answers AccessDenied if the
 // caller may not list the bucket. A proxy may answer without a code.
 var missingKeyCodes = []string{"NoSuchKey", "NotFound", "AccessDenied", ""}
+
+// isTransientCode reports whether the SDK repeats a request after this error code, whatever the
+// status. RequestTimeout, for one, comes with 400.
+func isTransientCode(code string) bool {
+	_, ok := awsretry.DefaultRetryableErrorCodes[code]
+	return ok
+}
+
+// isThrottlingCode reports whether the SDK takes this error code for "slow down", whatever the
+// status.
+func isThrottlingCode(code string) bool {
+	_, ok := awsretry.DefaultThrottleErrorCodes[code]
+	return ok
+}
 
 // maxRenewals is how often a request is repeated with other credentials. The first ones that it
 // gets may be from an earlier renewal, and have expired too.
@@ -53,6 +68,14 @@ type s3Reply struct {
 
 func (r s3Reply) failed() bool {
 	return r.StatusCode >= http.StatusMultipleChoices && r.StatusCode != http.StatusNotModified
+}
+
+// meantStatus returns the status, or 429 if only the error code says "slow down".
+func (r s3Reply) meantStatus() int {
+	if isThrottlingCode(r.code) && !isThrottling(r.StatusCode) {
+		return http.StatusTooManyRequests
+	}
+	return r.StatusCode
 }
 
 func (t *s3Transport) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -123,17 +146,16 @@ func (t *s3Transport) send(r *http.Request) (reply s3Reply, err error) {
 	if reply.Response, err = t.next.RoundTrip(r); err != nil { //nolint:bodyclose // closed below, or by the caller
 		return s3Reply{}, err
 	}
-	t.throttle.note(r.URL.Path, reply.StatusCode, sent)
-	if !reply.failed() {
-		return reply, nil
+	if reply.failed() {
+		body, err := io.ReadAll(io.LimitReader(reply.Body, maxDrained))
+		_ = reply.Body.Close()
+		if err != nil {
+			return s3Reply{}, err // without the code, a 404 may be that of the bucket
+		}
+		reply.Body = http.NoBody
+		reply.code, reply.region = parseS3Error(body, reply.Header)
 	}
-	body, err := io.ReadAll(io.LimitReader(reply.Body, maxDrained))
-	_ = reply.Body.Close()
-	if err != nil {
-		return s3Reply{}, err // without the code, a 404 may be that of the bucket
-	}
-	reply.Body = http.NoBody
-	reply.code, reply.region = parseS3Error(body, reply.Header)
+	t.throttle.note(r.URL.Path, reply.meantStatus(), sent)
 	return reply, nil
 }
 
@@ -148,8 +170,12 @@ func (t *s3Transport) failure(reply s3Reply, used aws.Credentials) (*http.Respon
 	switch {
 	case slices.Contains(expiredCodes, code):
 		return nil, s3Error{fmt.Errorf("%w: %w, and no new ones are available yet", answered, errExpired)}
-	case status == http.StatusInternalServerError: // S3 documents it as temporary
+	case isThrottling(reply.meantStatus()):
+		reply.StatusCode = reply.meantStatus()
+	case isTransientCode(code), status == http.StatusInternalServerError: // S3 documents 500 as temporary
 		return nil, s3Error{busyError{answered}}
+	case code == "RequestTimeTooSkewed": // the SDK has corrected the time in vain; the key is not refused
+		return nil, s3Error{answered}
 	case status <= http.StatusBadRequest && region != "" && region != t.region:
 		return nil, s3Error{fmt.Errorf("%w: the bucket is in the region %s, not %s; set the origin's region option or AWS_REGION", answered, region, t.region)}
 	case status < http.StatusBadRequest, t.isNotFound(status) && !slices.Contains(missingKeyCodes, code):

@@ -11,6 +11,7 @@ import (
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/origin"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/s3test"
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/objects"
 )
 
 // failingBucket starts an S3 endpoint whose first replies are errors. It counts the requests.
@@ -73,5 +74,35 @@ func TestS3IsAskedAgainAfterATemporaryError(t *testing.T) {
 		}
 		failingBucket(t, 2, c.status, c.code)
 		wantFailure(t, configured(t, origin.Config{Spec: "s3://b", Retries: 1}), "k", c.code)
+	}
+}
+
+func TestTheErrorCodeOverrulesAMisleadingStatus(t *testing.T) {
+	for _, c := range []struct {
+		status      int
+		code        string
+		isThrottled bool
+	}{
+		{400, "RequestTimeout", false},
+		{408, "RequestTimeoutException", false},
+		{400, "InvalidToken", false},
+		{400, "ThrottlingException", true},
+		{403, "RequestLimitExceeded", true},
+		{503, "Throttling", true},
+		{509, "BandwidthLimitExceeded", true},
+	} {
+		config := origin.Config{Spec: "s3://b", NotFound: []int{400, 403, 404}}
+		failingBucket(t, 1, c.status, c.code)
+		wantData(t, configured(t, config), "k", "value")
+		failingBucket(t, 1, c.status, c.code)
+		objectsOf(t, config).want("k", "value")
+
+		failingBucket(t, 1, c.status, c.code)
+		config.Retries = -1
+		_, err := configured(t, config)(t.Context(), "k")
+		isOutage := err != nil && !errors.Is(err, node.ErrNotFound) && !errors.Is(err, objects.ErrRefused)
+		if !isOutage || !strings.Contains(err.Error(), c.code) || errors.Is(err, origin.ErrThrottled) != c.isThrottled {
+			t.Errorf("%+v: got %v, want an outage with that code", c, err)
+		}
 	}
 }
