@@ -25,7 +25,7 @@ func decodedBody(reply *http.Response, accepted string) (io.Reader, error) {
 	applied := encodingsOf(reply.Header)
 	applied = slices.DeleteFunc(applied, func(name string) bool { return strings.Contains(accepted, name) })
 	switch {
-	case len(applied) == 0:
+	case len(applied) == 0, reply.ContentLength == 0:
 		return reply.Body, nil
 	case len(applied) > 1 || !strings.HasSuffix(applied[0], "gzip") || applied[0] == "pack200-gzip":
 		return nil, fmt.Errorf("response has the unsupported Content-Encoding %s", strings.Join(applied, ", "))

@@ -29,18 +29,15 @@ type part struct {
 
 func (p part) isWhole() bool { return p.first == 0 && p.length == p.size }
 
-// hasContent reports whether a reply with this status brings or confirms a value.
-func hasContent(status int) bool {
-	return status == http.StatusOK || status == http.StatusPartialContent || status == http.StatusNotModified
-}
-
 // fit checks a reply with a status of hasContent against its request, and returns the part that it
 // has. That includes the first byte of the request's range. If the request has none, it is the
-// whole value. A body that turns out to have another length fails when it is read.
+// whole value. A body that turns out to have another length fails when it is read. fit also
+// applies restrictByStatus.
 func fit(req *http.Request, reply *http.Response) (p part, err error) {
+	restrictByStatus(reply)
 	if reply.StatusCode == http.StatusNotModified {
 		err = checkConfirmation(req, reply)
-	} else if p = partOf(reply); !p.answers(req) {
+	} else if p = partOf(reply); !p.answers(req) || isFragment(req, reply) {
 		err = errMisfit
 	} else if p.length >= 0 && reply.ContentLength < 0 && !reply.Uncompressed {
 		reply.Body = &exactBody{reply.Body, p.length}
@@ -83,18 +80,19 @@ func bare(validator string) string {
 	return encodingSuffix.ReplaceAllString(strings.Trim(strings.TrimPrefix(validator, "W/"), `"`), "")
 }
 
-// partOf returns the part that a 200 or 206 claims to have. It is empty if the claim is impossible.
+// partOf returns the part that a 2xx claims to have. It is empty if the claim is impossible.
 // The status decides nothing if there is a Content-Range: some stores answer a range with 200.
 func partOf(reply *http.Response) part {
 	told := strings.ToLower(reply.Header.Get("Content-Range"))
 	whole := part{length: reply.ContentLength, size: reply.ContentLength}
-	if told == "" && reply.StatusCode == http.StatusOK { // Sscanf is slow to fail
+	isOK := reply.StatusCode != http.StatusPartialContent
+	if told == "" && isOK { // Sscanf is slow to fail
 		return whole
 	}
 	p, last := part{ranged: true, size: -1}, int64(-1)
 	fields, _ := fmt.Sscanf(strings.Replace(told, "=", " ", 1), "bytes %d-%d/%d", &p.first, &last, &p.size)
 	p.length = last + 1 - p.first
-	switch isOK := reply.StatusCode == http.StatusOK; {
+	switch {
 	case isOK && fields < 2: // APIs use the field with other units, such as items
 		return whole
 	case fields == 3 && p.first >= 0 && p.length > 0 && last < p.size && (reply.ContentLength < 0 || reply.ContentLength == p.length):

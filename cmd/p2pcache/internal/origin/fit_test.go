@@ -36,6 +36,8 @@ func TestReplyMustMatchRequest(t *testing.T) {
 		"206 Partial Content\nContent-Range: bytes 1-4/5\nContent-Length: 4\n\nalue":   {},
 		"206 Partial Content\nContent-Range: bytes 0-4/5\nContent-Length: 6\n\nvalues": {},
 		"206 Partial Content\nContent-Length: 5\n\nvalue":                              {},
+		"203 Non-Authoritative\nContent-Range: bytes 0-0/5\nContent-Length: 1\n\nv":    {},
+		"226 IM Used\nIM: vcdiff\nContent-Length: 5\n\ndelta":                          {},
 		"304 Not Modified\n\n": {},
 	} {
 		s, g := startStore(t, raw(reply))

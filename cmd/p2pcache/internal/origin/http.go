@@ -147,7 +147,7 @@ func (g groupService) roundTrip(ctx context.Context, target, key string) (node.V
 	switch paused := g.pauses.note(key, reply, asked); {
 	case g.isNotFound(reply.StatusCode):
 		return g.notFound(key, reply, asked)
-	case reply.StatusCode != http.StatusOK && (!ok || reply.StatusCode != http.StatusNotModified):
+	case !hasContent(reply.StatusCode), reply.StatusCode == http.StatusNotModified && !ok:
 		return node.Value{}, replyError(reply, paused)
 	}
 	switch _, err := fit(req, reply); {

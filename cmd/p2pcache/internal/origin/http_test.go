@@ -41,7 +41,7 @@ func TestReplyBecomesValueWithTTL(t *testing.T) {
 
 func TestAStatusIsAValueNotFoundOrAnError(t *testing.T) {
 	for status, want := range map[int]string{
-		200: "", 404: "not found", 410: "not found", 204: "HTTP status 204 No Content", 301: "HTTP status 301 Moved",
+		200: "", 404: "not found", 410: "not found", 204: "", 301: "HTTP status 301 Moved",
 		403: "HTTP status 403", 500: "HTTP status 500", 503: "HTTP status 503",
 	} {
 		s := service(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) })
