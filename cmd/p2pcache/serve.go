@@ -55,6 +55,7 @@ spaces is quoted. If no seed has responded by then, the member reads through and
 Under systemd with Type=notify, the member also reports readiness, reloads and shutdown through NOTIFY_SOCKET.
 
 If OTEL_EXPORTER_OTLP_ENDPOINT is set, loads are traced with OpenTelemetry, and the trace context is propagated to HTTP origins.
+OTEL_PROPAGATORS selects its format: tracecontext (the default), b3, b3multi, jaeger, xray, ottrace or none.
 
 SIGHUP reloads the configuration. It adds and removes groups, and updates their size, TTLs, timeouts and origin, as well as the
 log level, min-members, the secret, the client tokens and the certificates. Changes that need a restart are logged. The whole reload

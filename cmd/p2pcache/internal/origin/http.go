@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"go.opentelemetry.io/otel"
 	"go.opentelemetry.io/otel/propagation"
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/sanitize"
@@ -175,7 +176,7 @@ func (g groupService) request(ctx context.Context, target string) (*http.Request
 	req.Host = g.header.Get("Host") // net/http ignores Host in Header; "" means the host of the URL
 	req.Header = g.header.Clone()
 	// This adds nothing unless loads are traced.
-	propagation.TraceContext{}.Inject(ctx, propagation.HeaderCarrier(req.Header))
+	otel.GetTextMapPropagator().Inject(ctx, propagation.HeaderCarrier(req.Header))
 	return req, nil
 }
 

@@ -262,11 +262,12 @@ func (s *server) awaitStart(ctx context.Context) {
 
 // startTraces fails only because of a signal. The exporter may read certificates.
 func (s *server) startTraces() (err error) {
+	warn := func(err error) { s.log.Warn().Err(err).Msg("OpenTelemetry tracing error") }
+	traces.WarnOfIgnored(warn)
 	if !traces.Wanted() {
 		return nil
 	}
 	version, _ := pages.Build()
-	warn := func(err error) { s.log.Warn().Err(err).Msg("OpenTelemetry tracing error") }
 	s.traces, err = interruptible(s.stop.ctx, 0, func() (*traces.Tracer, error) {
 		return traces.Start(context.Background(), s.node.Self().Name, version, warn), nil
 	})

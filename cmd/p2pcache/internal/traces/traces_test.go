@@ -5,11 +5,16 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"go.opentelemetry.io/otel"
+	"go.opentelemetry.io/otel/propagation"
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/traces"
 	"github.com/p2pcache/p2pcache/node"
@@ -122,6 +127,16 @@ func TestAWrongVariableIsAWarningWithoutCredentials(t *testing.T) {
 		"OTEL_EXPORTER_OTLP_ENDPOINT=localhost:1",
 		"OTEL_EXPORTER_OTLP_TRACES_ENDPOINT=user:hunter2@localhost:1",
 		"OTEL_EXPORTER_OTLP_PROTOCOL=grpc",
+		"OTEL_EXPORTER_OTLP_TRACES_PROTOCOL=http/xml",
+		"OTEL_EXPORTER_OTLP_COMPRESSION=zstd",
+		"OTEL_EXPORTER_OTLP_INSECURE=false",
+		"OTEL_EXPORTER_OTLP_CERTIFICATE=missing.pem",
+		"OTEL_EXPORTER_OTLP_CLIENT_KEY=key.pem",
+		"OTEL_TRACES_SAMPLER_ARG=0.1",
+		"OTEL_SPAN_ATTRIBUTE_COUNT_LIMIT=many",
+		"OTEL_ATTRIBUTE_VALUE_LENGTH_LIMIT=1k",
+		"OTEL_PROPAGATORS=b4",
+		"OTEL_PROPAGATORS=tracecontext,baggage",
 		"OTEL_BSP_SCHEDULE_DELAY=5s",
 		"OTEL_BSP_SCHEDULE_DELAY=-1",
 		"OTEL_BSP_EXPORT_TIMEOUT=soon",
@@ -135,7 +150,7 @@ func TestAWrongVariableIsAWarningWithoutCredentials(t *testing.T) {
 			t.Setenv(name, value)
 			var warnings string
 			tracer := traces.Start(t.Context(), "node1", "v1", func(err error) { warnings += err.Error() })
-			if tracer == nil || warnings == "" || strings.Contains(warnings, "hunter2") {
+			if tracer == nil || !strings.Contains(warnings, name) || strings.Contains(warnings, "hunter2") {
 				t.Errorf("tracer %v, warnings %q", tracer, warnings)
 			}
 			if err := tracer.Close(t.Context()); err != nil {
@@ -149,10 +164,76 @@ func TestRightVariablesCauseNoWarning(t *testing.T) {
 	t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", "http://127.0.0.1:1") // no span is sent
 	t.Setenv("OTEL_EXPORTER_OTLP_PROTOCOL", "grpc")
 	t.Setenv("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL", "http/protobuf")
+	t.Setenv("OTEL_TRACES_SAMPLER", "")
 	t.Setenv("OTEL_BSP_MAX_QUEUE_SIZE", "10")
 	t.Setenv("OTEL_BSP_EXPORT_TIMEOUT", "0")
 	tracer := traces.Start(t.Context(), "node1", "v1", func(err error) { t.Error(err) })
 	if err := tracer.Close(t.Context()); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestAnIgnoredVariableIsNamed(t *testing.T) {
+	for variable, isIgnored := range map[string]bool{
+		"OTEL_SDK_DISABLED=1":                            true,
+		"OTEL_TRACES_EXPORTER=zipkin":                    true,
+		"OTEL_METRICS_EXPORTER=otlp":                     true,
+		"OTEL_LOG_LEVEL=debug":                           true,
+		"OTEL_CONFIG_FILE=otel.yaml":                     true,
+		"OTEL_EXPORTER_OTLP_LOGS_HEADERS=secret=hunter2": true,
+		"OTEL_PROPAGATORS=b3":                            true, // without an endpoint
+		"OTEL_TRACES_EXPORTER=otlp":                      false,
+		"OTEL_METRICS_EXPORTER=none":                     false,
+		"OTEL_SERVICE_NAME=cache":                        false,
+		"OTEL_COLLECTOR_PORT=4318":                       false,
+	} {
+		name, value, _ := strings.Cut(variable, "=")
+		t.Run(variable, func(t *testing.T) {
+			t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", "")
+			t.Setenv(name, value)
+			var warnings string
+			traces.WarnOfIgnored(func(err error) { warnings += err.Error() })
+			if strings.Contains(warnings, name) != isIgnored || strings.Contains(warnings, "hunter2") {
+				t.Errorf("warnings %q", warnings)
+			}
+			if traces.Wanted() != (variable == "OTEL_TRACES_EXPORTER=otlp") {
+				t.Errorf("traces are wanted: %v", traces.Wanted())
+			}
+		})
+	}
+}
+
+func TestATraceCrossesMembersInTheFormatOfOTELPropagators(t *testing.T) {
+	const id, span = "5b8aa5a2d2c872e8321cf37308d69df2", "051581bf3cb55c13"
+	collector := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	defer collector.Close()
+	t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", collector.URL)
+	w3c, b3 := http.Header{"Traceparent": {"00-" + id + "-" + span + "-01"}}, http.Header{"B3": {id + "-" + span + "-1"}}
+	for formats, c := range map[string]struct {
+		got  http.Header
+		sent []string // the fields that have the trace's ID
+	}{
+		"":                 {w3c, []string{"Traceparent"}},
+		"none":             {w3c, nil},
+		"b3":               {b3, []string{"B3"}},
+		"b3multi":          {b3, []string{"X-B3-Traceid"}},
+		"jaeger":           {http.Header{"Uber-Trace-Id": {id + ":" + span + ":0:1"}}, []string{"Uber-Trace-Id"}},
+		"TraceContext, B3": {b3, []string{"B3", "Traceparent"}},
+	} {
+		t.Setenv("OTEL_PROPAGATORS", formats)
+		tracer, header := start(t), http.Header{}
+		load := tracer.Loader("g", func(ctx context.Context, _ string) (node.Value, error) {
+			otel.GetTextMapPropagator().Inject(ctx, propagation.HeaderCarrier(header))
+			return node.Value{}, nil
+		})
+		parent := traces.Parent(traces.Continue(&http.Request{Header: c.got}))
+		_, _ = load(traces.Continue(&http.Request{Header: http.Header{"Traceparent": {parent}}}), "k")
+		maps.DeleteFunc(header, func(_ string, values []string) bool { return !strings.Contains(values[0], id) })
+		if sent := slices.Sorted(maps.Keys(header)); !slices.Equal(sent, c.sent) {
+			t.Errorf("%q: the origin gets the trace in %q, want %q", formats, sent, c.sent)
+		}
+		if err := tracer.Close(t.Context()); err != nil {
+			t.Error(err)
+		}
 	}
 }
