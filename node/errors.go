@@ -106,14 +106,13 @@ func (e *OriginError) Unwrap() error { return e.Err }
 // not respond.
 //
 // If that member is the key's owner, a write was applied at most once. Otherwise the write was
-// applied, but did not reach a member that holds the key, such as a replica. That member may serve
-// the stale value until it hears from the owner again. To be sure that the stale value is gone,
-// retry the call. In a group with an origin, a failed invalidation is retried automatically: see
-// [Group.Remove].
+// applied, but did not reach a member that holds the key, such as a replica. That member may still
+// serve the stale value. To be sure that it is gone, retry the call. In a group with an origin, a
+// failed invalidation is retried automatically: see [Group.Remove].
 //
-// A Get fails with it only in a group with replicas and without an origin, if the key may exist,
-// but no member that may have it can serve it now. Retry later. Once these members have left the
-// ring, the key is reported as not found.
+// A Get fails with it only in a group without an origin, if the key may exist, but no member that
+// may have it can serve it now. Retry later. Once these members are excluded, the key is reported
+// as not found.
 type UnreachableError struct {
 	// Members are the sorted names of the members that did not respond. It may be empty, for
 	// example if no member could accept the write. In an error from a Client, or of a Get that

@@ -57,8 +57,8 @@ func (u *Update) change() message.Change {
 // holds is missing. It waits up to [GroupConfig.LoadTimeout] for an owner to accept the update.
 //
 // The key's owner serializes updates with the key's other writes. Once Update has returned nil, no
-// member serves the previous value, as after [Group.Set]. If the key's previous owner has crashed
-// or is partitioned, an Add may succeed twice, and a counter may lose increments.
+// member serves the previous value, as after [Group.Set]. Without replicas, the value is lost if
+// its owner crashes or is excluded, so an Add may succeed twice, and a counter may start over.
 //
 // Update fails with [ErrExists], [ErrConflict], [ErrNotNumber], [ErrNotFound], [ErrTooLarge] or
 // [ErrClosed].

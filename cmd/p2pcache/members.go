@@ -33,7 +33,8 @@ every entry on its owner and all its replicas, and none is the only relay of a c
 crash. Further lines name each member whose traffic cannot be encrypted with the secret, and say why.
 
 --wait blocks until it is safe, and also waits for a member that is still starting. It exits with 1 after --timeout, which defaults
-to 5m with --wait. A member that has not joined yet sees only itself, so deploy scripts should pass the cluster size in --expect.
+to 5m with --wait. The others may be safe before a restarted member is back, so deploy scripts should pass the cluster size in
+--expect.
 
 With --json, view has the view's number, leader and members, has_lease, and waiting_for. ring_hash is the same on members that agree
 on the ring, lost lists the lost members, problems lists each problem with the members that have it, and safety says whether it is

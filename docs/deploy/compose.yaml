@@ -7,8 +7,8 @@
 #
 # Other services read http://cache:9999/_gocache/pages/index.html with the header "Authorization: Bearer TOKEN".
 #
-# Each member advertises its container's only private address, and uses it as its name. Both files are mounted with their owner and mode
-# on the host, and are read as user 65532. So chown them to that user before you follow the log's advice to chmod them to 600.
+# Both files are mounted with their owner and mode on the host, and are read as user 65532. So chown them to that user before you follow
+# the log's advice to chmod them to 600.
 #
 # Snapshots preserve the cache across restarts. Each member then needs its own volume, which Compose replicas cannot have, and a stable
 # name, so that it keeps its keys. Set replicas to 1, omit --scale, and add a service like this for each additional member, with no

@@ -280,7 +280,7 @@ groups:
           description: Do not stop a member now, or values may be lost. Run p2pcache members, which says why.
 
       - alert: P2pcacheSnapshotWaits
-        # Snapshots last for ten minutes by default, so there is little time.
+        # By default, the snapshot of a group with an origin lasts for ten minutes, so there is little time.
         expr: |
           sum by (job, cluster, namespace, kubernetes_namespace, app, app_kubernetes_io_name, app_kubernetes_io_instance, peer) (
             p2pcache_snapshot_waiting_for
@@ -345,7 +345,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} gets no reply from {{ $labels.peer }} for {{ $value | humanizePercentage }} of its requests'
-          description: The network between the two loses packets, or the second member is overloaded. Gets fail over to the next member on the ring.
+          description: The network between the two loses packets, or the second member is overloaded. Gets of its keys are slow, and may go to the origin.
 
       - alert: P2pcacheWritesFail
         expr: |

@@ -75,7 +75,7 @@ spec:
             - name: P2PCACHE_LOG_FORMAT
               value: json
             - name: GOMEMLIMIT
-              value: 700MiB
+              value: 730MiB
           ports:
             - name: http
               containerPort: 9999
@@ -98,7 +98,7 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-          readinessProbe: # fails while the member joins, and if it loses its majority and has a group without an origin
+          readinessProbe: # fails for up to 15 s while the member joins, and if it loses its majority and has a group without an origin
             httpGet:
               path: /readyz?strict
               port: http
@@ -111,9 +111,9 @@ spec:
           resources:
             requests:
               cpu: 500m
-              memory: 768Mi
+              memory: 810Mi
             limits:
-              memory: 768Mi
+              memory: 810Mi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

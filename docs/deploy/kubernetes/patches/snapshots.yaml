@@ -22,7 +22,6 @@ kind: StatefulSet
 metadata:
   name: p2pcache
 spec:
-  podManagementPolicy: Parallel # all members must be able to start at the same time
   template:
     spec:
       securityContext:
