@@ -154,6 +154,7 @@ package memo
 //	get.go           the path of a Get
 //	getorload.go     a Get whose caller has the function
 //	calls.go         the waiting callers that have one
+//	reentry.go       a function that asks for the key that it is loading
 //	bypass.go        a Get that skips the cache
 //	renew.go         which values a Get may return, and how it gets a newer one
 //	own.go           values that a member loads for itself, as in a Local cache

@@ -64,7 +64,7 @@ type typedBatch[K comparable, V any] struct {
 
 // noteBatch is called before LoadMany gets ctx and the keys of some loads.
 func noteBatch[K comparable, V any](ctx context.Context, keys []K, loads []*load[K, V]) {
-	if d := dependenciesOf(ctx); d != nil {
+	if d := dependenciesOf(ctx); d != nil && !d.frame.isReentered(ctx) {
 		d.batch = &typedBatch[K, V]{keys: keys, loads: loads}
 	}
 }

@@ -25,6 +25,10 @@ var errNilLoad = errors.New("memo: the load function must not be nil")
 // load fails, GetOrLoad returns both of its results unchanged, unless the error means "not found":
 // see [Config.NotFound]. The callers that have waited for it get only a [node.OriginError].
 //
+// If load calls GetOrLoad for its own key, as when two layers of a program cache the same query,
+// the inner function runs as a part of load. Any other nested call for that key fails with
+// [node.ErrCycle].
+//
 // No load can run in the background. So if a value is stale or due for a refresh, one caller
 // reloads it, while the others get the cached value. In all else, GetOrLoad is like [Cache.Get].
 func (c *Cache[K, V]) GetOrLoad(ctx context.Context, key K, load func(context.Context) (V, error)) (V, error) {
@@ -103,7 +107,10 @@ func (c *Cache[K, V]) runJob(call *call[K, V], j *job[K, V], with loader[K, V]) 
 	}
 	ctx, cancel := origin.ContextFor(call.ctx, j.ctx)
 	defer cancel()
-	unsure := c.call(context.WithValue(ctx, dependenciesKey{}, dependenciesOf(j.ctx)), loads, with)
+	d := dependenciesOf(j.ctx)
+	c.enter(&d.frame, call, loads)
+	defer d.frame.isRunning.Store(false)
+	unsure := c.call(context.WithValue(ctx, dependenciesKey{}, d), loads, with)
 	of := origin.CallOf(j.ctx)
 	c.calls.finish(call, loads, unsure, of)
 
