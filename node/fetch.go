@@ -43,6 +43,9 @@ func (g *Group) fetch(ctx context.Context, of *keystate.Fetch) {
 	if f.findCopy(ctx) {
 		return
 	}
+	if g.options.OnFetch != nil {
+		g.options.OnFetch(ctx)
+	}
 	f.view = g.members.View()
 	for {
 		holder, replica := f.nextHolder()

@@ -16,6 +16,9 @@
 //     what it had cached.
 //   - While a peer is down and most are up, the next peer on the ring loads its keys, once for all
 //     processes.
+//   - If a peer is up but fails to deliver a key, this process loads and caches it, as the original
+//     does. But each hit then asks that peer whether the key was invalidated, and the value is
+//     dropped after 30 seconds without a hit.
 //   - The first Gets of a process wait for a cluster that is about to form.
 //   - A Get returns when its context is done. Because other callers may share the load, the
 //     Getter's context has the values of the caller's context, but not its concrete type, deadline

@@ -124,7 +124,7 @@ func (g *Group) getAfterLeave(ctx context.Context, key string) (node.Value, erro
 	return g.alone.get(ctx, key, g.aloneConfig)
 }
 
-// keepsAlone reports whether a value that the Getter has loaded outside of the node is cached.
+// keepsAlone reports whether Group.alone keeps what it loads.
 func (g *Group) keepsAlone() bool {
 	p := g.pool.Load()
 	return p == nil || (p.hasFallback() && !g.hasLeft() && !hook.Of(p.node).View().HasLease)

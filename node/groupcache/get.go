@@ -38,6 +38,10 @@ func (g *Group) get(ctx context.Context, key string) (node.Value, error) {
 	if v, ok := g.lookup(ctx, key, g.alone.made.Load(), g.fetched.made.Load()); ok {
 		return v, nil
 	}
+	if v, ok := g.getChecked(ctx, key); ok {
+		g.Stats.CacheHits.Add(1)
+		return v, nil
+	}
 	g.Stats.Loads.Add(1)
 	c := &call{}
 	ctx = context.WithValue(ctx, callKey{}, c)
@@ -51,7 +55,9 @@ func (g *Group) get(ctx context.Context, key string) (node.Value, error) {
 	case !nodeServes:
 		return g.alone.get(ctx, key, g.aloneConfig)
 	case p.usesNode():
-		return g.getFromPool(ctx, p, c, key)
+		return g.getFromPool(ctx, c, key)
+	case !p.owns(g.name, key): // the node would ask the peer that has just failed
+		return g.getInPlaceOfOwner(ctx, c, key)
 	}
 	return getShared(ctx, g.member, key)
 }
@@ -103,20 +109,34 @@ func (g *Group) lookup(ctx context.Context, key string, stores ...*node.Group) (
 
 // getFromPool has the pool's node get a value. If a peer has an error for the key, the Getter is
 // asked here: it may do better, and callers know its errors.
-func (g *Group) getFromPool(ctx context.Context, p *HTTPPool, c *call, key string) (node.Value, error) {
+func (g *Group) getFromPool(ctx context.Context, c *call, key string) (node.Value, error) {
 	v, err := getShared(ctx, g.member, key)
-	var failed *getterError
-	loadedHere, owned := c.loads.Load() > 0 || errors.As(err, &failed), p.owns(g.name, key)
+	if ctx.Err() != nil {
+		return v, err
+	}
+	_, failedHere := errors.AsType[*getterError](err)
+	loadedHere := failedHere || c.loads.Load() > 0
 	switch {
-	case ctx.Err() != nil, loadedHere && owned:
-	case loadedHere: // the owner did not answer
+	case !c.hasFetched.Load():
+	case loadedHere, err != nil:
 		g.Stats.PeerErrors.Add(1)
-	case err != nil:
-		g.Stats.PeerErrors.Add(1)
-		return g.alone.get(ctx, key, g.aloneConfig)
-	case !owned:
+	default:
 		g.Stats.PeerLoads.Add(1)
 		g.Stats.LoadsDeduped.Add(1)
 	}
+	if err != nil && !loadedHere {
+		return g.getInPlaceOfOwner(ctx, c, key)
+	}
 	return v, err
+}
+
+// getInPlaceOfOwner has the Getter load a key that another member has failed to deliver.
+func (g *Group) getInPlaceOfOwner(ctx context.Context, c *call, key string) (node.Value, error) {
+	v, err := g.alone.get(ctx, key, g.aloneConfig)
+	if err != nil || c.hasRunAlone.Load() || !g.keeps {
+		return v, err
+	}
+	// The shared load may be older than a write that only the owner has seen. The next one begins
+	// after this call, and normally finds the value in Group.checked.
+	return g.alone.get(ctx, key, g.aloneConfig)
 }

@@ -43,6 +43,7 @@ type Group struct {
 	// See fallback.go.
 	alone      privateGroup  // loads, and asks nobody
 	fetched    privateGroup  // gets values from peers that a PeerPicker names
+	checked    checkedCache  // what was loaded in place of another member
 	leasedView atomic.Uint64 // the view that noteView has last seen; 0 if there was no lease
 
 	pickerOnce sync.Once
@@ -55,8 +56,9 @@ type Group struct {
 
 // NewGroup creates a group that caches up to cacheBytes of keys and values in this process. If
 // cacheBytes is 0 or negative, nothing is cached. Values fetched over plain HTTP or through a
-// custom [PeerPicker] may take an additional eighth. NewGroup panics if the name is already in use,
-// or if getter is nil.
+// custom [PeerPicker] may take an additional eighth, and values that were loaded in place of a
+// failing peer another cacheBytes. NewGroup panics if the name is already in use, or if getter is
+// nil.
 //
 // Concurrent Gets of a key share one call of the Getter (singleflight), across all processes of the
 // pool.
@@ -151,9 +153,10 @@ func (g *Group) config(bytes int64, load node.Loader) node.GroupConfig {
 // joinPool has the group ask the peers of a pool. It drops what it holds, because the pool's node
 // could not remove that. A group whose name a node refuses stays alone.
 func (g *Group) joinPool(p *HTTPPool) {
-	cfg := g.config(g.cacheBytes, g.load)
+	cfg := g.config(g.cacheBytes, g.loadAsMember)
 	options := inner.OptionsOf(&cfg)
 	options.Made = func(b inner.Backend) { g.backend = b }
+	options.OnFetch = func(ctx context.Context) { g.callOf(ctx).hasFetched.Store(true) }
 	inner.Use(&cfg, options)
 	member, err := p.node.NewGroup(g.name, cfg)
 	if err != nil {

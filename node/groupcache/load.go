@@ -10,10 +10,21 @@ import (
 	message "github.com/p2pcache/p2pcache/node/groupcache/groupcachepb"
 )
 
-// call counts the loads on behalf of a Get. It is in their context.
-type call struct{ loads atomic.Int64 }
+// call records the work that a Get has begun, and not just shared. It is in that work's context.
+type call struct {
+	loads       atomic.Int64
+	hasFetched  atomic.Bool // the pool's node has asked another member
+	hasRunAlone atomic.Bool // Group.alone has called loadAlone
+}
 
 type callKey struct{}
+
+func (g *Group) callOf(ctx context.Context) *call {
+	if c, ok := ctx.Value(callKey{}).(*call); ok {
+		return c
+	}
+	return &g.forPeers
+}
 
 // getterError takes a Getter's error through a node, which would replace some errors.
 type getterError struct{ err error }
@@ -30,11 +41,7 @@ func unwrap(err error) error {
 
 // load has the Getter load a key.
 func (g *Group) load(ctx context.Context, key string) (node.Value, error) {
-	c, ok := ctx.Value(callKey{}).(*call)
-	if !ok {
-		c = &g.forPeers
-	}
-	c.loads.Add(1)
+	g.callOf(ctx).loads.Add(1)
 	g.Stats.LoadsDeduped.Add(1)
 	var v ByteView
 	if err := g.getter.Get(ctx, key, ByteViewSink(&v)); err != nil {
@@ -45,8 +52,26 @@ func (g *Group) load(ctx context.Context, key string) (node.Value, error) {
 	return g.value(v.b, g.keeps), nil
 }
 
-// loadAlone is load for a group without peers. While the pool's node caches, it keeps nothing.
+// loadAsMember is load for the pool's node, which does not keep what it loads after the key's owner
+// has given no answer.
+func (g *Group) loadAsMember(ctx context.Context, key string) (node.Value, error) {
+	if c := g.callOf(ctx); c != &g.forPeers && c.hasFetched.Load() {
+		return g.loadChecked(ctx, key)
+	}
+	return g.load(ctx, key)
+}
+
+// loadAlone is load for Group.alone. While the pool's node caches, Group.checked keeps the value.
 func (g *Group) loadAlone(ctx context.Context, key string) (node.Value, error) {
+	g.callOf(ctx).hasRunAlone.Store(true)
+	if !g.keepsAlone() && !g.hasLeft() {
+		v, ok := g.getChecked(ctx, key) // a load may have ended since the caller has looked
+		var err error
+		if !ok {
+			v, err = g.loadChecked(ctx, key)
+		}
+		return g.value(v.Data, false), err
+	}
 	v, err := g.load(ctx, key)
 	if !g.keepsAlone() {
 		v.TTL = notKept

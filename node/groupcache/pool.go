@@ -216,6 +216,7 @@ func (p *HTTPPool) upkeep() {
 		ring.isInView.Store(!slices.ContainsFunc(ring.others, isOutside))
 		for _, g := range allGroups() {
 			g.countServed()
+			g.checked.removeIdle()
 			if g.pool.Load() != nil {
 				g.noteView(view)
 			}

@@ -14,6 +14,7 @@ import (
 	"os/exec"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -36,6 +37,7 @@ type program struct {
 	Token  string   // the pool's ClientToken, if it is mounted at a path of its own
 	Secret string   // likewise its Secret
 
+	NoOrigin    bool // its Getter fails
 	Context     bool // set HTTPPool.Context
 	Unencrypted bool // it has EncryptionOff
 	Cuttable    bool // it has the page /cut, if it is mounted at a path of its own
@@ -56,6 +58,19 @@ func TestMain(m *testing.M) {
 
 var errMissing = errors.New("missing")
 
+// The loads of keys with "held " in them wait for the page /release.
+var (
+	released  = make(chan struct{})
+	heldLoads atomic.Int64 // that have begun to wait
+)
+
+func holdIfAsked(key string) {
+	if strings.Contains(key, "held ") {
+		heldLoads.Add(1)
+		<-released
+	}
+}
+
 // run runs the program with the listener that it has inherited.
 func (p program) run() error {
 	listener, err := net.FileListener(os.NewFile(3, "listener"))
@@ -63,14 +78,16 @@ func (p program) run() error {
 		return err
 	}
 	group := groupcache.NewGroup("letters", 1<<20, groupcache.GetterFunc(func(_ context.Context, key string, dest groupcache.Sink) error {
-		if key == "missing" {
+		if key == "missing" || (p.NoOrigin && key != "key 0") {
 			return errMissing
 		}
 		if path, ok := strings.CutPrefix(key, "file "); ok {
 			path, _, _ = strings.Cut(path, "#")
 			content, err := os.ReadFile(path)
+			holdIfAsked(key)
 			return errors.Join(err, dest.SetBytes(content))
 		}
+		holdIfAsked(key)
 		if length, err := strconv.Atoi(key); err == nil {
 			return dest.SetBytes(make([]byte, length))
 		}
@@ -119,6 +136,10 @@ func handlePages(pool *groupcache.HTTPPool, group *groupcache.Group) {
 		g, _ := pool.Node().Group(group.Name())
 		json.NewEncoder(w).Encode(writesThatSucceed(r.Context(), g))
 	})
+	http.HandleFunc("/owns", func(w http.ResponseWriter, r *http.Request) {
+		fmt.Fprint(w, pool.Node().Owners(group.Name(), r.FormValue("key"), 1)[0].Name == pool.Node().Self().Name)
+	})
+	http.HandleFunc("/release", func(http.ResponseWriter, *http.Request) { close(released) })
 	http.HandleFunc("/set", func(_ http.ResponseWriter, r *http.Request) { pool.Set(r.URL.Query()["peer"]...) })
 	http.HandleFunc("/leave", func(_ http.ResponseWriter, r *http.Request) {
 		if err := pool.Node().Leave(r.Context()); err != nil {
@@ -128,7 +149,7 @@ func handlePages(pool *groupcache.HTTPPool, group *groupcache.Group) {
 	http.HandleFunc("/state", func(w http.ResponseWriter, _ *http.Request) {
 		group.CacheStats(groupcache.MainCache) // brings Stats up to date
 		json.NewEncoder(w).Encode(state{group.Stats, group.CacheStats(groupcache.HotCache), pool.Node().Stats(), pool.Node().Self().GossipAddr,
-			hook.Of(pool.Node()).View()})
+			hook.Of(pool.Node()).View(), heldLoads.Load()})
 	})
 }
 
@@ -157,6 +178,7 @@ type state struct {
 	Node   node.Stats
 	Gossip string
 	View   hook.View
+	Held   int64 // see heldLoads
 }
 
 // serve makes the pool, and returns what serves it beside the program's own pages.

@@ -61,8 +61,10 @@ func (g *Group) CacheStats(which CacheType) CacheStats {
 	}
 	main, alone, fetched := statsOf(g.pooled()), statsOf(g.alone.made.Load()), statsOf(g.fetched.made.Load())
 	hits, hotHits := g.Stats.CacheHits.Get(), g.hotHits.Load()
+	checkedItems, checkedBytes := g.checked.usage()
 	s := CacheStats{
-		Bytes: main.Owned.Bytes + alone.Owned.Bytes, Items: int64(main.Owned.Entries + alone.Owned.Entries),
+		Bytes:     main.Owned.Bytes + alone.Owned.Bytes + checkedBytes,
+		Items:     int64(main.Owned.Entries+alone.Owned.Entries) + checkedItems,
 		Evictions: int64(main.Evictions + alone.Evictions),
 		Gets:      hits + g.Stats.Loads.Get() + g.Stats.LoadsDeduped.Get(), Hits: hits - hotHits,
 	}

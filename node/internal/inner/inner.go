@@ -70,6 +70,10 @@ type Options struct {
 	// LoadsHere keeps the group's loads from being delegated to other members.
 	LoadsHere bool
 
+	// OnFetch is called when a Get asks other members for its key, and not for the Gets that share
+	// the reply.
+	OnFetch func(ctx context.Context)
+
 	// Inline runs a load on the goroutine of its Get, if the context of that Get cannot end. The
 	// Get then returns only with the Loader: not at LoadTimeout or Close, nor with a stale value. A
 	// runtime.Goexit in the Loader ends the caller's goroutine.
