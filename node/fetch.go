@@ -30,6 +30,7 @@ type fetch struct {
 
 	view     *peers.View // the view from which the holders are chosen
 	passed   int         // number of holders already tried without success
+	restarts int         // number of times that the fetch has started over with the same holders
 	asked    bool        // a request was sent, so Began is no longer the present time
 	declined time.Time   // when a member first denied owning the key
 	withheld error       // a reply that the key may exist, but cannot be read
@@ -135,7 +136,14 @@ func (f *fetch) startOver(ctx context.Context) bool {
 	if f.withheld != nil || !g.awaitNextOwner(ctx, f.Since, f.view, f.Key) {
 		return false
 	}
-	f.view, f.passed = g.members.View(), 0
+	later := g.members.View()
+	if later.HasSamePlacement(f.view) {
+		f.restarts++
+		if f.restarts == g.options.MaxAttempts {
+			return false
+		}
+	}
+	f.view, f.passed = later, 0
 	return true
 }
 

@@ -146,6 +146,10 @@ func (g *Group) config(bytes int64, load node.Loader) node.GroupConfig {
 		// As in golang/groupcache, a Get has no timeout. A Getter that hangs would block its key
 		// unless it is cancelled.
 		Inline: true, DropAfter: node.DefaultLoadTimeout,
+
+		// The program's router or middleware may reject a key each time. A second attempt is for a
+		// connection that has broken.
+		MaxAttempts: 2,
 	})
 	return cfg
 }

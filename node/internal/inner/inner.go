@@ -74,6 +74,10 @@ type Options struct {
 	// the reply.
 	OnFetch func(ctx context.Context)
 
+	// MaxAttempts, unless it is 0, limits how often a Get asks the same holders before it reads
+	// through. Otherwise only LoadTimeout does, if a proxy lets all but this request pass.
+	MaxAttempts int
+
 	// Inline runs a load on the goroutine of its Get, if the context of that Get cannot end. The
 	// Get then returns only with the Loader: not at LoadTimeout or Close, nor with a stale value. A
 	// runtime.Goexit in the Loader ends the caller's goroutine.
