@@ -30,22 +30,30 @@
 //     values. With plain HTTP (see below) or a custom [PeerPicker], it still keeps a random tenth.
 //   - Eviction considers both recency and frequency. The hot cache takes at most an eighth of a
 //     full group.
-//   - Keys are limited to 256 KiB, and values to 1 GiB.
+//   - Keys are limited to 256 KiB, and values to 1 GiB. Peers share a group only if its name is 1
+//     to 255 bytes of UTF-8.
 //   - Keys are placed by p2pcache's consistent hash, so [HTTPPoolOptions.Replicas] and
 //     [HTTPPoolOptions.HashFn] are ignored.
 //   - Requests from peers can take up to a second to appear in [Stats].
 //   - The first load and the pool start goroutines that run until the process exits.
-//   - Mounting the pool again after NewHTTPPool has registered it does not panic.
+//   - A process that is asked for a key in groupcache's protocol does not pass the request on in
+//     that protocol. Its error replies have other statuses, and lack the Getter's message.
 //
 // # Peer protocol
 //
 // The processes of a pool are the members of a p2pcache cluster, which you can reach through
-// [HTTPPool.Node]. They use a faster protocol than groupcache's, at the same address and path.
+// [HTTPPool.Node]. They use a faster protocol than groupcache's, at the same address and path. It
+// needs all HTTP methods, on the base path and on all paths below it.
+//
+// That protocol does not use [http.DefaultTransport], and upgrades its connections if it can. A
+// middleware then sees only the upgrade, so the values that it adds to a request's context do not
+// reach the Getter. If you depend on either, set [HTTPPool.Transport].
 //
 // Some programs depend on plain HTTP requests, so the pool falls back to groupcache's protocol if:
 //
 //   - [HTTPPool.Transport] or [HTTPPool.Context] is set;
-//   - the peer URLs use https, and [HTTPPoolOptions.Node] has no TLS configuration; or
+//   - a peer URL has a path, or uses https while [HTTPPoolOptions.Node] has no TLS configuration;
+//   - [HTTPPoolOptions.BasePath] is not a plain path with a slash at both ends; or
 //   - the process is not in its own list of peers.
 //
 // Writes through the pool's node, such as Remove, then cannot reach all copies, and fail with

@@ -49,6 +49,7 @@ func (p *httpPeer) request(ctx context.Context, path string) (*http.Response, er
 	if err != nil {
 		return nil, err
 	}
+	request.Header.Set(plusHeader, "1")
 	if p.token != "" {
 		request.Header.Set("Authorization", "Bearer "+p.token)
 	}

@@ -206,6 +206,8 @@ func (p *HTTPPool) checkCopies() error {
 		return nil
 	case !ring.nodes:
 		cause = "a peer URL is not http://host:port, or https://host:port with TLS in HTTPPoolOptions.Node"
+	case p.nodePath != p.opts.BasePath:
+		cause = "HTTPPoolOptions.BasePath is not a plain path with a slash at both ends"
 	default:
 		cause = "HTTPPool.Transport is set"
 	}

@@ -5,14 +5,11 @@ import (
 	"context"
 	"maps"
 	"net/http"
-	"net/url"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/p2pcache/p2pcache/internal/access"
 	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/internal/groupcachehook"
@@ -32,9 +29,10 @@ type HTTPPool struct {
 	// used. Assign it before calling Set.
 	Transport func(context.Context) http.RoundTripper
 
-	opts HTTPPoolOptions
-	self string // the name of this process's node among the peers
-	node *node.Node
+	opts     HTTPPoolOptions
+	self     string // the name of this process's node among the peers
+	node     *node.Node
+	nodePath string // the node's base path: opts.BasePath, unless a node refuses that
 
 	setting  sync.Mutex // held by Set
 	peers    atomic.Pointer[peerRing]
@@ -59,20 +57,12 @@ type HTTPPoolOptions struct {
 	Node node.Config
 }
 
-// NewHTTPPool creates this process's pool, and registers it with [http.DefaultServeMux]. self is
-// the base URL at which peers reach this process, such as "http://10.0.0.1:8000". Creating a second
-// pool panics.
-//
-// The program may also mount the pool itself, at /_groupcache/ or at /.
+// NewHTTPPool creates this process's pool, and registers it at /_groupcache/ with
+// [http.DefaultServeMux]. self is the base URL at which peers reach this process, such as
+// "http://10.0.0.1:8000". Creating a second pool panics.
 func NewHTTPPool(self string) *HTTPPool {
 	p := NewHTTPPoolOpts(self, nil)
-	// These patterns are more specific than what a program would register for the pool. So
-	// http.ServeMux accepts both.
-	for _, method := range []string{http.MethodGet, http.MethodPut, http.MethodPost, http.MethodDelete} {
-		for _, path := range []string{"{$}", "{group}", "{group}/{key...}"} {
-			http.Handle(method+" "+p.opts.BasePath+path, p)
-		}
-	}
+	http.Handle(defaultBasePath, p)
 	return p
 }
 
@@ -84,6 +74,10 @@ func NewHTTPPoolOpts(self string, o *HTTPPoolOptions) *HTTPPool {
 		p.opts = *o
 	}
 	p.opts.BasePath = cmp.Or(p.opts.BasePath, defaultBasePath)
+	p.nodePath = p.opts.BasePath
+	if p.opts.Node.Gossip == "" && (node.Config{BasePath: p.nodePath}).Check() != nil {
+		p.nodePath = transport.Prefix // golang/groupcache takes any string, and so does its protocol
+	}
 	p.peers.Store(p.newPeerRing(nil, nil))
 	RegisterPeerPicker(func() PeerPicker { return p })
 	var reachable bool
@@ -107,7 +101,7 @@ func (p *HTTPPool) nodeConfig(self string, reachable bool) node.Config {
 	if reachable && cfg.Listen == "" && cfg.Listener == nil && cfg.Advertise == "" {
 		cfg.Advertise = p.self
 	}
-	cfg.BasePath = p.opts.BasePath
+	cfg.BasePath = p.nodePath
 	groupcachehook.Use(&cfg, poolHooks{p, hostOf(self)})
 	return cfg
 }
@@ -125,7 +119,8 @@ func (p *HTTPPool) requestContext(r *http.Request) context.Context {
 	if p.Context == nil {
 		return r.Context()
 	}
-	return context.WithValue(p.Context(r), callKey{}, r.Context().Value(callKey{}))
+	ctx := cmp.Or(p.Context(r), context.Background())
+	return context.WithValue(ctx, callKey{}, r.Context().Value(callKey{}))
 }
 
 // Node returns the pool's node, which is this process's member of the cluster.
@@ -141,7 +136,7 @@ func (p *HTTPPool) Set(peers ...string) {
 	ring := p.newPeerRing(peers, previous)
 	p.peers.Store(ring)
 	var seeds []string // of the node's cluster; if empty, the node is alone
-	if ring.listed[p.self] != nil && ring.nodes && p.Transport == nil {
+	if ring.listed[p.self] != nil && ring.nodes && p.Transport == nil && p.nodePath == p.opts.BasePath {
 		seeds = slices.Collect(maps.Keys(ring.listed))
 	}
 	err := p.node.SetPeers(seeds...)
@@ -173,39 +168,6 @@ func (p *HTTPPool) PickPeer(key string) (ProtoGetter, bool) { return p.pickPeer(
 func (p *HTTPPool) owns(group, key string) bool {
 	owners := p.node.Owners(group, key, 1)
 	return len(owners) == 0 || owners[0].Name == p.node.Self().Name
-}
-
-// ServeHTTP implements [http.Handler]. It answers peers from memory, by calling the [Getter], or by
-// asking the member that owns the key. The package documentation says who may write.
-func (p *HTTPPool) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	path, ok := strings.CutPrefix(r.URL.EscapedPath(), p.opts.BasePath)
-	if ok || strings.HasPrefix(path, transport.Prefix) { // anyone may read values, but not the admin pages
-		r = r.WithContext(access.AllowExposure(r.Context()))
-	}
-	if ok && path == "" && isGet(r) && haveAllLeft() {
-		w.Header().Set(leftHeader, "1") // a closed node cannot receive an invalidation
-	}
-	if !ok || !isGet(r) {
-		p.node.Handler().ServeHTTP(w, r)
-		return
-	}
-	c := &call{}
-	r = r.Clone(context.WithValue(r.Context(), callKey{}, c))
-	if p.opts.BasePath != transport.Prefix && !p.hasSecret() { // clients of this project ask there as well
-		r.Header.Del("Accept") // so that the reply is in groupcache's protocol
-	}
-	p.node.Handler().ServeHTTP(w, r)
-	escaped, _, hasKey := strings.Cut(path, "/")
-	name, _ := url.QueryUnescape(escaped) // no group has the empty name that an error leaves
-	if g := GetGroup(name); g != nil && hasKey {
-		g.Stats.countServed(1, c.loads.Load())
-	}
-}
-
-// isGet reports whether r is a request in groupcache's protocol. The requests of nodes have fields
-// that those do not have.
-func isGet(r *http.Request) bool {
-	return r.Method == http.MethodGet && r.Header.Get("Gocache-Hop") == "" && r.Header.Get("Upgrade") == ""
 }
 
 // upkeep keeps the Stats of all groups up to date, and frees fallback caches that no Get visits.

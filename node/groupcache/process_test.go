@@ -128,6 +128,11 @@ func handlePages(pool *groupcache.HTTPPool, group *groupcache.Group) {
 		g, _ := pool.Node().Group(group.Name())
 		fmt.Fprint(w, g.Remove(r.Context(), r.FormValue("key")))
 	})
+	http.HandleFunc("/put", func(w http.ResponseWriter, r *http.Request) {
+		g, _ := pool.Node().Group(group.Name())
+		_, err := g.Update(r.Context(), r.FormValue("key"), node.Update{Op: node.Put, Data: []byte("put")})
+		fmt.Fprint(w, err)
+	})
 	http.HandleFunc("/purge", func(w http.ResponseWriter, r *http.Request) {
 		g, _ := pool.Node().Group(group.Name())
 		fmt.Fprint(w, g.Purge(r.Context()))
@@ -186,17 +191,8 @@ func (p program) serve() (*groupcache.HTTPPool, http.Handler) {
 	if p.Mount == "default" {
 		return groupcache.NewHTTPPool(p.Self), nil
 	}
-	if p.Mount == "twice" {
-		pool := groupcache.NewHTTPPool(p.Self)
-		http.Handle("/_groupcache/", pool)
-		http.Handle("GET /_groupcache/", pool)
-		return pool, nil
-	}
-	if p.Mount == "wrapped" {
-		pool := groupcache.NewHTTPPool(p.Self)
-		return pool, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			http.DefaultServeMux.ServeHTTP(struct{ http.ResponseWriter }{w}, r)
-		})
+	if router, ok := routers[p.Mount]; ok {
+		return router(p.Self)
 	}
 	options := &groupcache.HTTPPoolOptions{BasePath: p.Mount}
 	if p.Gossip {
