@@ -36,6 +36,9 @@
 //     [HTTPPoolOptions.HashFn] are ignored.
 //   - Requests from peers can take up to a second to appear in [Stats].
 //   - The first load and the pool start goroutines that run until the process exits.
+//   - Mounting the pool again after NewHTTPPool has registered it does not panic. But a pattern
+//     that names nothing below the base path, such as "/_groupcache/{name}", does. Use
+//     [NewHTTPPoolOpts] then.
 //   - A process that is asked for a key in groupcache's protocol does not pass the request on in
 //     that protocol. Its error replies have other statuses, and lack the Getter's message.
 //

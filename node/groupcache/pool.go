@@ -60,9 +60,16 @@ type HTTPPoolOptions struct {
 // NewHTTPPool creates this process's pool, and registers it at /_groupcache/ with
 // [http.DefaultServeMux]. self is the base URL at which peers reach this process, such as
 // "http://10.0.0.1:8000". Creating a second pool panics.
+//
+// The program may have pages below that path, and may also mount the pool itself, at /_groupcache/
+// or at /.
 func NewHTTPPool(self string) *HTTPPool {
 	p := NewHTTPPoolOpts(self, nil)
-	http.Handle(defaultBasePath, p)
+	// These patterns are more specific than a mount of the pool, and less specific than a page. So
+	// http.ServeMux accepts both. A method would make them conflict with a page that has none.
+	for _, path := range []string{"{$}", "{group}", "{group}/{key...}"} {
+		http.Handle(defaultBasePath+path, p)
+	}
 	return p
 }
 

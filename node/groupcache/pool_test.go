@@ -42,6 +42,7 @@ func loads(t *testing.T, processes []*process) (sum int) {
 func TestProcessesLoadEachKeyOnce(t *testing.T) {
 	for name, p := range map[string]program{
 		"served by the default mux":           {Mount: "default"},
+		"mounted by the program as well":      {Mount: "twice"},
 		"only at a path of its own":           {Mount: "/cache/"},
 		"behind a handler that cannot hijack": {Mount: "wrapped"},
 		"by the program's own transports":     {Mount: "/cache/", Sender: "me"},

@@ -191,6 +191,11 @@ func (p program) serve() (*groupcache.HTTPPool, http.Handler) {
 	if p.Mount == "default" {
 		return groupcache.NewHTTPPool(p.Self), nil
 	}
+	if p.Mount == "twice" {
+		pool := groupcache.NewHTTPPool(p.Self)
+		http.Handle("/_groupcache/", pool)
+		return pool, nil
+	}
 	if router, ok := routers[p.Mount]; ok {
 		return router(p.Self)
 	}

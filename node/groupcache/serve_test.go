@@ -81,8 +81,6 @@ var routers = map[string]router{
 // ownPages has patterns of a program, and a path that matches each.
 var ownPages = map[string]string{
 	"/_groupcache/stats":       "/_groupcache/stats",
-	"/_groupcache/{$}":         "/_groupcache/",
-	"/_groupcache/{name}":      "/_groupcache/letters",
 	"/_groupcache/debug/":      "/_groupcache/debug/a/b",
 	"GET /_groupcache/a/{key}": "/_groupcache/a/b",
 }
