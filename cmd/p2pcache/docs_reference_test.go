@@ -121,7 +121,7 @@ func TestTheReferenceHasTheGossipProfiles(t *testing.T) {
 
 func TestTheReferenceHasTheOptionsOfGroupsAndTheirDefaults(t *testing.T) {
 	rows := referenceRows(t, "Group options")
-	options := offeredOptions(p2p("", "serve", "--group", "a=1,nosuch=1"))
+	options := offeredOptions(p2p("", "serve", "--group", "a=1MiB,nosuch=1"))
 	wantSameNames(t, firstTableNames(t, "Group options"), append(options, "size"))
 
 	inHelp := regexp.MustCompile(`(?m)^  ([a-z-]+) .*\(default:? (.*)\)$`)

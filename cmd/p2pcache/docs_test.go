@@ -114,7 +114,7 @@ func TestTheReadmeNamesTheGoThatIsNeeded(t *testing.T) {
 
 func TestTheHelpExplainsTheOptionsOfGroups(t *testing.T) {
 	t.Parallel()
-	_, refusal, _ := strings.Cut(p2p("", "serve", "--group", "a=1,nosuch=1").err, "unknown option; valid options are")
+	_, refusal, _ := strings.Cut(p2p("", "serve", "--group", "a=1MiB,nosuch=1").err, "unknown option; valid options are")
 	options := allMatches(`([a-z][a-z-]+)(?:,|\n)`, refusal)
 	if len(options) < 10 {
 		t.Fatalf("the options of a group are %q", options)

@@ -26,6 +26,7 @@ followed by options, as in scores=64MiB,ttl=5m,replicas=2. A rolling restart can
 SIZE can be a percentage, such as 50%, of the smallest of GOMEMLIMIT, the container's memory limit and the machine's memory.
 Durations are in ` + setting.DurationUnits + `.
 Sizes are in ` + units.Sizes + `.
+A group's size under 64KiB needs a unit. Numbers may have an exponent, as in 1e+06.
 
 Origins, for --origin:
   demo                              three sample scores in the group "scores"; logs each load

@@ -54,7 +54,7 @@ var errDuration = errors.New("must be a duration such as 500ms, 30s or 1h30m (un
 func ParseDuration(text string) (time.Duration, error) {
 	var sum float64
 	var last time.Duration // unit of the part before
-	for rest := text; rest != "" || last == 0; {
+	for rest := ExpandExponents(text); rest != "" || last == 0; {
 		part := durationPart.FindStringSubmatch(rest)
 		if part == nil {
 			return 0, errDuration

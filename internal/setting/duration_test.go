@@ -15,6 +15,7 @@ func TestDurationsParseInCommonFormats(t *testing.T) {
 		"7µs": 7 * time.Microsecond, "7μs": 7 * time.Microsecond,
 		"10 min": 10 * time.Minute, " 10  minutes ": 10 * time.Minute, "10 Min": 10 * time.Minute, "5S": 5 * time.Second,
 		"1h30": 90 * time.Minute, "1h 30": 90 * time.Minute, "1m30": 90 * time.Second, "1d12": 36 * time.Hour, "1h30m": 90 * time.Minute,
+		"2.592e+06": 30 * day, "1e+06ms": 1000 * time.Second, "5e-05": 50 * time.Microsecond, "1E1h1e1m": 610 * time.Minute,
 		"1d": day, "1.5 days": 36 * time.Hour, "2w": 14 * day, "1 week 1 day": 8 * day, "1 hour": time.Hour, "3hrs": 3 * time.Hour,
 	} {
 		if got, err := setting.ParseDuration(text); err != nil || got != want {
@@ -33,7 +34,7 @@ func TestAHugeDurationIsVeryLong(t *testing.T) {
 
 func TestInvalidDurationIsRejected(t *testing.T) {
 	for _, text := range []string{
-		"", " ", "-5s", "+5s", "soon", "5 apples", "5M", "1M30", "1,5h", "1:30", "1s30", "30s1h", "1h1h", "1h,30m", "1e3", "..5s", "1 30", "5s!", "\xff",
+		"", " ", "-5s", "+5s", "soon", "5 apples", "5M", "1M30", "1,5h", "1:30", "1s30", "30s1h", "1h1h", "1h,30m", "1e", "1e3.5", "1.2.3e4", "1e999", "..5s", "1 30", "5s!", "\xff",
 	} {
 		if got, err := setting.ParseDuration(text); err == nil {
 			t.Errorf("%q: %v, want an error", text, got)

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"strconv"
 	"strings"
 	"unicode"
 
@@ -33,7 +32,7 @@ func ParseBool(text string) (bool, error) {
 // ParseCount returns a parser of whole numbers from 1 to most.
 func ParseCount(most int) func(string) (int, error) {
 	return func(text string) (int, error) {
-		n, err := strconv.Atoi(text)
+		n, err := ParseInteger(text)
 		if err != nil || n < 1 || n > most {
 			return 0, fmt.Errorf("must be an integer from 1 to %d", most)
 		}
@@ -62,7 +61,7 @@ func ParseGossipProfile(text string) (membership.Profile, error) {
 	var fields []string
 	for field := range strings.SplitSeq(strings.ToLower(text), ",") {
 		name, value, given := strings.Cut(field, "=")
-		name, value = Name(name), strings.TrimSpace(value)
+		name, value = Name(name), ExpandExponents(strings.TrimSpace(value))
 		d, err := ParseDuration(value)
 		if err == nil && (strings.HasSuffix(name, "-interval") || strings.HasSuffix(name, "-timeout")) {
 			value = d.String()
@@ -91,7 +90,7 @@ func OneOf(words string) func(string) (string, error) {
 
 // ParseMinMembers parses the size of a quorum.
 func ParseMinMembers(text string) (int, error) {
-	n, err := strconv.Atoi(text)
+	n, err := ParseInteger(text)
 	if err != nil || n < 0 || n > membership.DefaultMaxMembers {
 		return 0, fmt.Errorf("must be an integer from 0 to %d", membership.DefaultMaxMembers)
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode"
 
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/pflag"
@@ -119,4 +120,18 @@ func parseSize(most int64) func(string) (int64, error) {
 		}
 		return int64(n), nil
 	}
+}
+
+// minWithoutUnit is the smallest amount of memory that may be given without a unit, in bytes.
+const minWithoutUnit = 64 << 10
+
+// parseMemorySize parses an amount of memory of up to most bytes. A small number without a unit is
+// refused, because it is probably in megabytes, as with memcached's -m.
+func parseMemorySize(text string, most int64) (int64, error) {
+	n, err := parseSize(most)(text)
+	hasUnit := strings.ContainsFunc(setting.ExpandExponents(text), unicode.IsLetter)
+	if err == nil && n < minWithoutUnit && !hasUnit {
+		return 0, fmt.Errorf("a size under 64KiB needs a unit; write %dMiB for megabytes, as in memcached's -m, or %dB for bytes", n, n)
+	}
+	return n, err
 }

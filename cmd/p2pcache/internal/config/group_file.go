@@ -343,7 +343,7 @@ func (r *fileReader) hosts(e entry) []string {
 func (r *fileReader) statuses(e entry) (statuses []int) {
 	errWant := errors.New("must be a list of HTTP status codes, such as [403, 404]")
 	for _, text := range r.list(e, errWant) {
-		status, err := strconv.Atoi(text)
+		status, err := setting.ParseInteger(text)
 		if err != nil {
 			r.fail(e, errWant)
 			return nil
@@ -382,7 +382,7 @@ func setOriginOption(c *origin.Config, key, value string) (err error) {
 // parseRetries parses the number of retries. For 0 it returns -1, because 0 in origin.Config means
 // the default.
 func parseRetries(text string) (int, error) {
-	n, err := strconv.Atoi(text)
+	n, err := setting.ParseInteger(text)
 	if err != nil || n < 0 || n > origin.MaxRetries {
 		return 0, fmt.Errorf("must be an integer from 0 to %d", origin.MaxRetries)
 	}
@@ -419,5 +419,5 @@ func parseRevalidate(text string) (int64, error) {
 	if text == "0" {
 		return -1, nil
 	}
-	return parseSize(1 << 40)(text)
+	return parseMemorySize(text, 1<<40)
 }

@@ -226,7 +226,7 @@ func (f groupsFlag) Type() string { return "NAME=SIZE[,OPTION=VALUE]..." }
 func parseGroupSize(text string) (int64, error) {
 	text = strings.TrimSpace(text)
 	if !strings.HasSuffix(text, "%") {
-		return parseSize(math.MaxInt64)(text)
+		return parseMemorySize(text, math.MaxInt64)
 	}
 	limit := min(debug.SetMemoryLimit(-1), systemLimit())
 	if limit == math.MaxInt64 {

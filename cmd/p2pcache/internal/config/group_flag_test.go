@@ -15,7 +15,7 @@ func TestAGroupIsANameASizeAndOptions(t *testing.T) {
 	for text, want := range map[string]node.GroupConfig{
 		"scores=64MiB":                 {MaxBytes: 64 << 20},
 		"scores=64MB":                  {MaxBytes: 64e6},
-		"scores=1":                     {MaxBytes: 1},
+		"scores=1B":                    {MaxBytes: 1},
 		"scores=1.5GiB":                {MaxBytes: 3 << 29},
 		"scores=64MiB,":                {MaxBytes: 64 << 20},
 		" scores = 64 MiB , TTL = 300": {MaxBytes: 64 << 20, TTL: 5 * time.Minute},
@@ -106,6 +106,19 @@ func TestASizeMayBeAPartOfTheMemoryLimit(t *testing.T) {
 	for _, text := range []string{"g=0%", "g=101%", "g=-1%", "g=%", "g=NaN%"} {
 		if _, _, err := config.ParseGroup(text); err == nil || !strings.Contains(err.Error(), "percentage") {
 			t.Errorf("%s: error %v", text, err)
+		}
+	}
+}
+
+func TestASmallMemorySizeNeedsAUnit(t *testing.T) {
+	for text, want := range map[string]string{"g=1024": "1024MiB", "g=65535": "65535MiB", "g=1.024e+03": "1024MiB"} {
+		if _, _, err := config.ParseGroup(text); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: error %v, want one that suggests %s", text, err, want)
+		}
+	}
+	for _, text := range []string{"g=65536", "g=4096B", "g=4 KiB", "g=1e+06,max-key=250,max-value=1000,chunk=4096"} {
+		if _, _, err := config.ParseGroup(text); err != nil {
+			t.Errorf("%s: %v", text, err)
 		}
 	}
 }

@@ -50,7 +50,7 @@ func TestPrecedenceIsFlagVariableFileDefault(t *testing.T) {
 func TestEverySettingHasAVariableAndAKey(t *testing.T) {
 	values := map[string]string{
 		"name": "n", "cluster": "c", "listen": "127.0.0.1:1", "gossip": "127.0.0.1:2", "advertise": "127.0.0.3", "admin": "127.0.0.1:5", "zone": "z", "weight": "4",
-		"drain-timeout": "5s", "join": "127.0.0.1:6", "origin": "none", "group": "g=7", "secret-file": "/8", "client-listen": "127.0.0.1:8", "client-token-file": "/12", "tls-cert": "/9", "tls-key": "/10", "tls-ca": "/11", "insecure": "true", "require-auth": "true",
+		"drain-timeout": "5s", "join": "127.0.0.1:6", "origin": "none", "group": "g=7B", "secret-file": "/8", "client-listen": "127.0.0.1:8", "client-token-file": "/12", "tls-cert": "/9", "tls-key": "/10", "tls-ca": "/11", "insecure": "true", "require-auth": "true",
 		"gossip-profile": "wan,gossip-nodes=5", "min-members": "2", "unclean-recovery": "true", "max-members": "9", "allow-foreign-http": "true",
 		"groupcache-compat": "true", "log-format": "json", "log-level": "warn",
 		"memcached": "127.0.0.1:13", "memcached-group": "g", "memcached-insecure": "true", "memcached-socket-mode": "0770",
@@ -100,15 +100,15 @@ func TestListsComeFromAllPlaces(t *testing.T) {
 			t.Errorf("%s: seeds %q, groups %q; want %q, %q", how, s.Join, s.Groups, seeds, groups)
 		}
 	}
-	check("flags", resolve(t, "--join", "127.0.0.1:1,127.0.0.1:2", "--group", "a=1,ttl=1s", "--group", "b=2"))
-	check("flags, one by one", resolve(t, "--join", "127.0.0.1:1", "--join", "127.0.0.1:2", "--group", "a=1;b=2,ttl=1s"))
+	check("flags", resolve(t, "--join", "127.0.0.1:1,127.0.0.1:2", "--group", "a=1B,ttl=1s", "--group", "b=2B"))
+	check("flags, one by one", resolve(t, "--join", "127.0.0.1:1", "--join", "127.0.0.1:2", "--group", "a=1B;b=2B,ttl=1s"))
 	check("lists in the file", resolve(t, "--config", file(t, "c.yaml",
-		"join: [127.0.0.1:1, '127.0.0.1:2']\ngroup:\n- a=1,ttl=1s\n- b=2\n")))
+		"join: [127.0.0.1:1, '127.0.0.1:2']\ngroup:\n- a=1B,ttl=1s\n- b=2B\n")))
 	check("texts in the file", resolve(t, "--config", file(t, "c.yaml",
-		"join: 127.0.0.1:1,127.0.0.1:2\ngroup: a=1,ttl=1s; b=2\n")))
+		"join: 127.0.0.1:1,127.0.0.1:2\ngroup: a=1B,ttl=1s; b=2B\n")))
 	t.Setenv("P2PCACHE_CONFIG", file(t, "c.yaml", "join: [127.0.0.1:9]\ngroup: [c=3]\n"))
 	t.Setenv("P2PCACHE_JOIN", "127.0.0.1:1,127.0.0.1:2")
-	t.Setenv("P2PCACHE_GROUP", "a=1,ttl=1s;b=2")
+	t.Setenv("P2PCACHE_GROUP", "a=1B,ttl=1s;b=2B")
 	check("variables, over a file that a variable names", resolve(t))
 }
 
@@ -131,9 +131,9 @@ func TestABadFileIsRefusedWithItsLine(t *testing.T) {
 		"colour: blue\n":               "conf.yaml:1: colour: unknown setting; valid settings are admin, advertise, ",
 		"\n\nweight: 101\n":            `conf.yaml:3: weight: "101": must be an integer from 1 to 100`,
 		"insecure: maybe\n":            `conf.yaml:1: insecure: "maybe": must be true or false`,
-		"group:\n- a=1\n- b\n":         `conf.yaml:1: group: "a=1, b": must be NAME=SIZE`,
-		"group: [a=1, a=2]\n":          "group a is defined more than once",
-		"group: [[a=1]]\n":             "conf.yaml:1: group: must be a list of strings",
+		"group:\n- a=1B\n- b\n":         `conf.yaml:1: group: "a=1B, b": must be NAME=SIZE`,
+		"group: [a=1B, a=2B]\n":          "group a is defined more than once",
+		"group: [[a=1B]]\n":             "conf.yaml:1: group: must be a list of strings",
 		"join: {a: 1}\n":               "conf.yaml:1: join: must be a string, a number or a list",
 		"name: [a, b]\n":               "conf.yaml:1: name: must be a single value, not a list",
 		"zone:\n":                      "conf.yaml:1: zone: the setting has no value; set one",

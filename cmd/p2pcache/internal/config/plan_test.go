@@ -16,9 +16,9 @@ func TestTheOriginAndTheGroupsCompleteEachOther(t *testing.T) {
 	}{
 		{nil, "demo", []string{"scores"}},
 		{[]string{"--origin", "demo"}, "demo", []string{"scores"}},
-		{[]string{"--origin", "demo", "--group", "a=1"}, "demo", []string{"a"}},
-		{[]string{"--group", "a=1", "--group", "b=1"}, "none", []string{"a", "b"}},
-		{[]string{"--origin", "file:.", "--group", "a=1"}, "file:.", []string{"a"}},
+		{[]string{"--origin", "demo", "--group", "a=1B"}, "demo", []string{"a"}},
+		{[]string{"--group", "a=1B", "--group", "b=1B"}, "none", []string{"a", "b"}},
+		{[]string{"--origin", "file:.", "--group", "a=1B"}, "file:.", []string{"a"}},
 	} {
 		s := resolve(t, c.args...)
 		if s.Origin != c.origin || !slices.Equal(s.Groups, c.groups) {
