@@ -236,7 +236,7 @@ func TestTheReferenceHasTheSmallestSize(t *testing.T) {
 		t.Fatal(err)
 	}
 	for size, code := range map[uint64]int{least: 0, least - 1: 2} {
-		text := fmt.Sprintf("groups: {a: {size: %d}}", size)
+		text := fmt.Sprintf("groups: {a: {size: %dB}}", size)
 		if r := p2p("", "config", "check", file(t, "conf.yaml", text)); r.code != code {
 			t.Errorf("%s: exit %d, %s; want %d", text, r.code, r.err, code)
 		}

@@ -106,7 +106,7 @@ func TestListsComeFromAllPlaces(t *testing.T) {
 		"join: [127.0.0.1:1, '127.0.0.1:2']\ngroup:\n- a=1B,ttl=1s\n- b=2B\n")))
 	check("texts in the file", resolve(t, "--config", file(t, "c.yaml",
 		"join: 127.0.0.1:1,127.0.0.1:2\ngroup: a=1B,ttl=1s; b=2B\n")))
-	t.Setenv("P2PCACHE_CONFIG", file(t, "c.yaml", "join: [127.0.0.1:9]\ngroup: [c=3]\n"))
+	t.Setenv("P2PCACHE_CONFIG", file(t, "c.yaml", "join: [127.0.0.1:9]\ngroup: [c=3B]\n"))
 	t.Setenv("P2PCACHE_JOIN", "127.0.0.1:1,127.0.0.1:2")
 	t.Setenv("P2PCACHE_GROUP", "a=1B,ttl=1s;b=2B")
 	check("variables, over a file that a variable names", resolve(t))
@@ -131,9 +131,9 @@ func TestABadFileIsRefusedWithItsLine(t *testing.T) {
 		"colour: blue\n":               "conf.yaml:1: colour: unknown setting; valid settings are admin, advertise, ",
 		"\n\nweight: 101\n":            `conf.yaml:3: weight: "101": must be an integer from 1 to 100`,
 		"insecure: maybe\n":            `conf.yaml:1: insecure: "maybe": must be true or false`,
-		"group:\n- a=1B\n- b\n":         `conf.yaml:1: group: "a=1B, b": must be NAME=SIZE`,
-		"group: [a=1B, a=2B]\n":          "group a is defined more than once",
-		"group: [[a=1B]]\n":             "conf.yaml:1: group: must be a list of strings",
+		"group:\n- a=1B\n- b\n":        `conf.yaml:1: group: "a=1B, b": must be NAME=SIZE`,
+		"group: [a=1B, a=2B]\n":        "group a is defined more than once",
+		"group: [[a=1B]]\n":            "conf.yaml:1: group: must be a list of strings",
 		"join: {a: 1}\n":               "conf.yaml:1: join: must be a string, a number or a list",
 		"name: [a, b]\n":               "conf.yaml:1: name: must be a single value, not a list",
 		"zone:\n":                      "conf.yaml:1: zone: the setting has no value; set one",

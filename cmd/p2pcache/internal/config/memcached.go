@@ -29,6 +29,10 @@ type memcachedSettings struct {
 const defaultSocketMode = 0o700
 
 func parseSocketMode(text string) (fs.FileMode, error) {
+	// Helm renders an unquoted 0660 as 432. In octal, that would let everybody connect.
+	if n, err := strconv.Atoi(text); err == nil && text[0] != '0' && n >= 0o600 && n <= 0o777 {
+		return 0, fmt.Errorf("must be an octal mode, but looks like %#o in decimal; write it in quotes, with the leading 0", n)
+	}
 	mode, err := strconv.ParseUint(strings.TrimPrefix(text, "0o"), 8, 9)
 	if err != nil {
 		return 0, errors.New("must be an octal mode up to 0777, such as 0770")

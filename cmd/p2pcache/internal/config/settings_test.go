@@ -25,3 +25,12 @@ func TestEncryptionSettingAcceptsCommonSpellings(t *testing.T) {
 		}
 	}
 }
+
+func TestASocketModeThatHelmHasMadeDecimalIsRefused(t *testing.T) {
+	for text, want := range map[string]string{"432": "0660", "504": "0770", "660": "", "0460": ""} {
+		_, err := config.Read([]string{"--memcached-socket-mode", text})
+		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: error %v, want one with %q", text, err, want)
+		}
+	}
+}
