@@ -2,12 +2,11 @@ package node
 
 import (
 	"fmt"
-	"math"
 	"runtime/metrics"
 	"sync"
 	"time"
 
-	"github.com/KimMachineGun/automemlimit/memlimit"
+	"github.com/p2pcache/p2pcache/internal/sysmem"
 )
 
 const problemMemoryOvercommitted ProblemKind = "memory-overcommitted"
@@ -28,7 +27,7 @@ type memoryBudget struct {
 	mu      sync.Mutex         // guards following
 	byGroup map[*Group]float64 // the live heap of each group once it is full
 	heap    float64            // their sum
-	system  memoryLimit        // beyond which the process is killed
+	system  memoryLimit        // beyond which the process is killed or throttled
 	readAt  time.Time          // of system
 }
 
@@ -75,22 +74,12 @@ func (b *memoryBudget) systemLimit() memoryLimit {
 	if isFresh {
 		return limit
 	}
-	limit = readSystemLimit()
+	system := sysmem.Read()
+	limit = memoryLimit{float64(system.Bytes), system.SetBy}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.system = limit
 	b.readAt = time.Now()
-	return limit
-}
-
-func readSystemLimit() memoryLimit {
-	limit := memoryLimit{bytes: math.Inf(1)}
-	if size, err := memlimit.FromSystem(); err == nil { // otherwise it is not known
-		limit = memoryLimit{float64(size), "this machine"}
-	}
-	if size, err := memlimit.FromCgroup(); err == nil && float64(size) < limit.bytes {
-		limit = memoryLimit{float64(size), "the container or service"}
-	}
 	return limit
 }
 

@@ -23,7 +23,8 @@ A group is a named cache with its own memory limit on this member. Define it as 
 followed by options, as in scores=64MiB,ttl=5m,replicas=2. A rolling restart can change any option, but not add or remove chunk:
 ` + config.GroupHelp + `
 
-SIZE can be a percentage, such as 50%, of the smallest of GOMEMLIMIT, the container's memory limit and the machine's memory.
+SIZE can be a percentage, such as 50%, of the smallest of GOMEMLIMIT, the machine's memory, the limits of the container or service
+(MemoryMax and MemoryHigh), and what ulimit -v and ulimit -d leave for the heap.
 Durations are in ` + setting.DurationUnits + `.
 Sizes are in ` + units.Sizes + `.
 A group's size under 64KiB needs a unit. Numbers may have an exponent, as in 1e+06.
@@ -53,7 +54,7 @@ traffic of clients without the secret. Browsers and Prometheus always reach --ad
 
 When the member is ready, it prints one line to standard output: ready name=NAME listen=HOST:PORT gossip=IP:PORT. A NAME with
 spaces is quoted. If no seed has responded by then, the member reads through and keeps trying to join. Logs go to standard error.
-Under systemd with Type=notify, the member also reports readiness, reloads and shutdown through NOTIFY_SOCKET.
+Under systemd with Type=notify or notify-reload, the member also reports readiness, reloads and shutdown through NOTIFY_SOCKET.
 
 If OTEL_EXPORTER_OTLP_ENDPOINT is set, loads are traced with OpenTelemetry, and the trace context is propagated to HTTP origins.
 OTEL_PROPAGATORS selects its format: tracecontext (the default), b3, b3multi, jaeger, xray, ottrace or none.

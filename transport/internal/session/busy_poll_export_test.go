@@ -2,9 +2,6 @@ package session
 
 import "testing"
 
-// ReadCPUQuota is readCPUQuota.
-var ReadCPUQuota = readCPUQuota
-
 // SetCPUQuota replaces the quota of the process until the test ends.
 func SetCPUQuota(t *testing.T, cores float64) {
 	was := cpuQuota

@@ -9,11 +9,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/KimMachineGun/automemlimit/memlimit"
-
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/origin"
 	"github.com/p2pcache/p2pcache/internal/pages"
 	"github.com/p2pcache/p2pcache/internal/setting"
+	"github.com/p2pcache/p2pcache/internal/sysmem"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/objects"
 )
@@ -228,7 +227,7 @@ func parseGroupSize(text string) (int64, error) {
 	if !strings.HasSuffix(text, "%") {
 		return parseMemorySize(text, math.MaxInt64)
 	}
-	limit := min(debug.SetMemoryLimit(-1), systemLimit())
+	limit := min(debug.SetMemoryLimit(-1), systemLimit().Bytes)
 	if limit == math.MaxInt64 {
 		return 0, errors.New("cannot use a percentage because the memory limit is unknown; set GOMEMLIMIT, or use a size such as 64MiB")
 	}
@@ -239,14 +238,5 @@ func parseGroupSize(text string) (int64, error) {
 	return 0, errors.New("must be a percentage of the memory limit above 0% and up to 100%, such as 50%")
 }
 
-// systemLimit returns the container's limit or the machine's memory, whichever is smaller, or
-// math.MaxInt64 if neither is known. It is read once, so that a reload finds the same sizes.
-var systemLimit = sync.OnceValue(func() int64 {
-	least := uint64(math.MaxInt64)
-	for _, read := range []func() (uint64, error){memlimit.FromCgroup, memlimit.FromSystem} {
-		if limit, err := read(); err == nil && limit > 0 {
-			least = min(least, limit)
-		}
-	}
-	return int64(least)
-})
+// systemLimit is read once, so that a reload finds the same sizes.
+var systemLimit = sync.OnceValue(sysmem.Read)
