@@ -5,6 +5,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"strings"
 	"syscall"
@@ -35,12 +36,15 @@ func listenForNotifications(t *testing.T, name string) notifySocket {
 	return notifySocket{t, conn}
 }
 
+// reloadTime matches the time of a reload.
+var reloadTime = regexp.MustCompile(`^(RELOADING=1\n)MONOTONIC_USEC=\d+\n`)
+
 // want requires that the next notification has exactly a state and a status with some text.
 func (s notifySocket) want(state, status string) {
 	s.t.Helper()
 	buf := make([]byte, 8<<10)
 	n, _, err := s.conn.ReadFrom(buf)
-	text := string(buf[:n])
+	text := reloadTime.ReplaceAllString(string(buf[:n]), "$1")
 	isValid := n < 4096 && strings.Count(text, "\n") == 2
 	if err != nil || !isValid || !strings.HasPrefix(text, state+"\nSTATUS=") || !strings.Contains(text, status) {
 		s.t.Fatalf("got %q, %v; want %s and a status with %q", text, err, state, status)

@@ -50,7 +50,7 @@ func (r reloadResult) reply() ReloadReply {
 // reload reads the settings again and applies those that can change while the node runs. If they
 // are invalid, all stay as they are. It reports the outcome to the log, the problems and systemd.
 func (s *server) reload() reloadResult {
-	s.notify(stateReloading, "reloading the configuration")
+	s.notify(reloadingNow(), "reloading the configuration")
 	ctx, cancel := context.WithTimeoutCause(s.stop.ctx, ReloadTimeout, errReloadTimeout)
 	defer cancel()
 

@@ -4,6 +4,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"strconv"
 	"time"
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/sanitize"
@@ -15,6 +16,12 @@ const (
 	stateReloading = "RELOADING=1"
 	stateStopping  = "STOPPING=1"
 )
+
+// reloadingNow returns stateReloading with the time. With Type=notify-reload, systemd ignores the
+// state unless that time is after its signal: see systemd.service(5).
+func reloadingNow() string {
+	return stateReloading + "\nMONOTONIC_USEC=" + strconv.FormatInt(monotonicTime().Microseconds(), 10)
+}
 
 // statusReady is the status of a member whose last reload, if any, has succeeded.
 const statusReady = "ready"
@@ -28,7 +35,7 @@ const (
 )
 
 // notify reports a state to systemd, with the text for "systemctl status". It does nothing unless
-// the unit has asked for that, as with Type=notify.
+// the unit has asked for that, as with Type=notify or Type=notify-reload.
 func (s *server) notify(state, status string) {
 	socket := os.Getenv("NOTIFY_SOCKET")
 	if socket == "" {
