@@ -139,7 +139,7 @@ func FuzzFastPath(f *testing.F) {
 		plain = append(plain, serveByNetHTTP(f, transport.NewServer(cfg)))
 	}
 	f.Fuzz(func(t *testing.T, first, second []byte) {
-		if len(first) < 4 || len(second) < 4 {
+		if len(bytes.TrimLeft(first, "\r\n")) < 4 || len(second) < 4 {
 			t.Skip("net/http replies to the beginning of a request only where it is the connection's first")
 		}
 		for i := range fast {
@@ -155,10 +155,28 @@ func serveByNetHTTP(tb testing.TB, s *transport.Server) string {
 	l := listen(tb)
 	server := &http.Server{Handler: s, ReadTimeout: plainhttp.ReadTimeout}
 	var serving sync.WaitGroup
-	serving.Go(func() { server.Serve(l) })
+	serving.Go(func() { server.Serve(withoutBlankLines{l}) })
 	tb.Cleanup(func() { server.Close(); serving.Wait(); s.Close() })
 	return l.Addr().String()
 }
+
+// withoutBlankLines makes net/http ignore empty lines before a request, as the Server does.
+type withoutBlankLines struct{ net.Listener }
+
+func (l withoutBlankLines) Accept() (net.Conn, error) {
+	conn, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	return &filteredConn{TCPConn: conn.(*net.TCPConn)}, nil
+}
+
+type filteredConn struct {
+	*net.TCPConn
+	blanks plainhttp.BlankLineFilter
+}
+
+func (c *filteredConn) Read(b []byte) (int, error) { return c.blanks.Read(c.TCPConn, b) }
 
 // conversation sends texts on one connection and returns the replies. It waits for the reply to the
 // first text before it sends the second, if that text is a whole request.

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -22,11 +23,15 @@ var errLastReply = errors.New("the connection cannot carry another request")
 // the header of the reply, which goes out with the first Write.
 type exchange struct {
 	*fastConn
-	cancel context.CancelFunc // ends the request's context
+	ctx    context.Context    // of the request
+	cancel context.CancelFunc // ends ctx
 	unread int64              // bytes of the request's body
 
 	watch   *time.Timer    // nil while the body is being read
 	watched sync.WaitGroup // the timer's goroutine
+
+	mayHalfClose bool
+	isReplying   atomic.Bool // a write has begun
 
 	header http.Header
 	reply  *fields // what is yet to be sent; nil until WriteHeader
@@ -44,7 +49,8 @@ func (c *fastConn) callHandler() error {
 	r := c.request.WithContext(ctx)
 	c.request.Header, c.lines, c.values = http.Header{}, "", nil // handlers may keep r
 	c.renewedAt = time.Time{}
-	e := &exchange{fastConn: c, cancel: cancel, unread: r.ContentLength, header: http.Header{}}
+	e := &exchange{fastConn: c, ctx: ctx, cancel: cancel, unread: r.ContentLength, header: http.Header{}}
+	e.mayHalfClose = mayHalfClose(r)
 	defer e.stopWatching()
 	r.Body = io.NopCloser(e)
 	if e.unread == 0 {
@@ -74,13 +80,17 @@ func (e *exchange) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// startWatching makes the end of the connection end the request's context.
+// startWatching makes the end of the connection end the request's context: see package halfclose.
 func (e *exchange) startWatching() {
 	_ = e.SetReadDeadline(time.Time{}) // if this fails, so does reading
 	e.watched.Add(1)
 	e.watch = time.AfterFunc(watchAfter, func() {
 		defer e.watched.Done()
-		if _, err := e.in.Peek(1); err != nil {
+		_, err := e.in.Peek(1)
+		if errors.Is(err, io.EOF) && e.mayHalfClose {
+			e.server.halfClosed.Await(e.ctx, &e.isReplying)
+		}
+		if err != nil {
 			e.cancel()
 		}
 	})
@@ -88,6 +98,7 @@ func (e *exchange) startWatching() {
 
 func (e *exchange) stopWatching() {
 	if e.watch != nil && !e.watch.Stop() {
+		e.cancel()
 		e.StopReading()
 		e.watched.Wait()
 	}
@@ -152,6 +163,7 @@ func (e *exchange) Write(b []byte) (int, error) {
 
 // send writes the parts. A failure ends the request's context, as with net/http.
 func (e *exchange) send(parts ...[]byte) {
+	e.isReplying.Store(true)
 	for _, part := range parts {
 		if e.err == nil && len(part) > 0 {
 			e.err = e.write(part)

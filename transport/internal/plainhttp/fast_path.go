@@ -85,6 +85,10 @@ func (c *fastConn) answerAll() (unparsed []byte) {
 			return nil
 		}
 		arrived, _ := c.in.Peek(c.in.Buffered())
+		if isLineEnd(arrived[0]) { // see BlankLineFilter
+			_, _ = c.in.Discard(1)
+			continue
+		}
 		length, ok := c.parse(arrived)
 		if !ok {
 			return bytes.Clone(arrived)

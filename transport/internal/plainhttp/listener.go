@@ -165,6 +165,7 @@ type plainConn struct {
 	net.Conn
 	in      io.Reader // what the fast path has read and not parsed, and then Conn
 	counter headerCounter
+	blanks  BlankLineFilter
 }
 
 func (c *plainConn) headerCounter() *headerCounter { return &c.counter }
@@ -175,7 +176,7 @@ func (c *plainConn) WithoutHTTP() net.Conn { return c.Conn }
 
 // Read implements net.Conn.
 func (c *plainConn) Read(b []byte) (int, error) {
-	n, err := c.in.Read(b)
+	n, err := c.blanks.Read(c.in, b)
 	if err != nil {
 		return n, err
 	}
@@ -195,6 +196,7 @@ func (c *plainConn) CloseWrite() error {
 type secureConn struct {
 	*tls.Conn
 	counter headerCounter
+	blanks  BlankLineFilter
 }
 
 func (c *secureConn) headerCounter() *headerCounter { return &c.counter }
@@ -204,7 +206,7 @@ func (c *secureConn) WithoutHTTP() net.Conn { return c.Conn }
 
 // Read implements net.Conn.
 func (c *secureConn) Read(b []byte) (int, error) {
-	n, err := c.Conn.Read(b)
+	n, err := c.blanks.Read(c.Conn, b)
 	if err != nil {
 		return n, err
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/descriptors"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/sanitize"
 	"github.com/p2pcache/p2pcache/internal/access"
+	"github.com/p2pcache/p2pcache/internal/halfclose"
 	"github.com/p2pcache/p2pcache/internal/pages"
 	"github.com/p2pcache/p2pcache/internal/pages/command"
 	"github.com/p2pcache/p2pcache/node"
@@ -44,12 +45,17 @@ func (s *server) startAdmin() error {
 	if err != nil {
 		return err
 	}
+	operator, halfClosed := s.holdUpgrades(s.pages.Operator()), new(halfclose.Requests)
+	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { halfClosed.Serve(operator, w, r) })
 	a := &adminServer{listener: l, http: http.Server{
-		Handler: s.holdUpgrades(s.pages.Operator()), ReadTimeout: adminReadTimeout, MaxHeaderBytes: maxHeaderBytes(s.plan), ErrorLog: adminLog(s.log),
+		Handler: handler, ReadTimeout: adminReadTimeout, MaxHeaderBytes: maxHeaderBytes(s.plan), ErrorLog: adminLog(s.log),
 		ConnState: newAdminConns(descriptors.Operators(), s.log).note,
 		// The plan has checked the address.
 		BaseContext: func(net.Listener) context.Context { return access.AllowExposure(context.Background()) },
 	}}
+	stopping := make(chan struct{})
+	halfClosed.Stopping = stopping
+	a.http.RegisterOnShutdown(sync.OnceFunc(func() { close(stopping) }))
 	a.done.Go(func() {
 		if err := a.http.Serve(l); !errors.Is(err, http.ErrServerClosed) {
 			s.log.Error().Err(err).Msg("admin server failed; --admin no longer serves the dashboard and metrics; restart the member")
