@@ -4,6 +4,7 @@ import (
 	"errors"
 	"net"
 	"strconv"
+	"time"
 
 	"github.com/p2pcache/p2pcache/node"
 )
@@ -46,6 +47,8 @@ type command struct {
 	style
 
 	item    node.Item
+	oldTTL  time.Duration // before the flag T; known if ttlAt needs it
+	isNew   bool          // the flag N has created the item; known if ttlAt needs it
 	renewal renewal
 	err     error // if the codec sets it, the command is refused
 }
@@ -99,6 +102,9 @@ func (s *Server) outcome(cmd *command) (node.Item, error) {
 	case verbGet:
 		return s.cfg.Cache.GetItem(s.ctx, cmd.key)
 	case verbGetAndTouch:
+		if cmd.precedes('t', 'T') || cmd.precedes('R', 'T') {
+			return s.getThenTouch(cmd)
+		}
 		return s.getAndTouch(cmd.key, cmd.expires)
 	case verbStore:
 		return s.store(cmd)
@@ -133,6 +139,29 @@ func (s *Server) getAndTouch(key string, expires expiry) (node.Item, error) {
 // maxAttempts is how often a command of several steps begins again because others write its key.
 const maxAttempts = 100
 
+// getThenTouch is getAndTouch for a command that needs the old TTL, which an update does not
+// return. The CAS number makes sure that this TTL is that of the touched item.
+func (s *Server) getThenTouch(cmd *command) (node.Item, error) {
+	for range maxAttempts {
+		old, err := s.cfg.Cache.GetItem(s.ctx, cmd.key)
+		if err != nil {
+			return node.Item{}, err
+		}
+		item, err := s.update(cmd.key, node.Update{Op: node.Touch, CAS: old.CAS}, cmd.expires)
+		if errors.Is(err, node.ErrConflict) {
+			continue
+		}
+		if err == nil {
+			cmd.oldTTL = old.TTL
+		}
+		if cmd.expires.past { // a delete returns no item
+			item = old
+		}
+		return item, err
+	}
+	return node.Item{}, errContended
+}
+
 // take gets an item and deletes it. The CAS number makes sure that it deletes no other item than
 // the one that it returns.
 func (s *Server) take(key string) (node.Item, error) {
@@ -152,7 +181,7 @@ func (s *Server) take(key string) (node.Item, error) {
 func (s *Server) store(cmd *command) (node.Item, error) {
 	for range maxAttempts {
 		item, err := s.update(cmd.key, cmd.update, cmd.expires)
-		if !isMissing(err) || !cmd.creates || cmd.update.CAS != 0 {
+		if !isMissing(err) || !cmd.creates {
 			return item, err
 		}
 		add := node.Update{Op: node.Add, Data: cmd.update.Data, Flags: cmd.update.Flags}
@@ -187,6 +216,9 @@ func (cmd *command) countUpdate() node.Update {
 
 // count increments or decrements a number.
 func (s *Server) count(cmd *command) (node.Item, error) {
+	if cmd.needsCountOrAdd() {
+		return s.countOrAdd(cmd)
+	}
 	u := cmd.countUpdate()
 	item, err := s.change(cmd.key, u)
 	switch {
@@ -199,9 +231,34 @@ func (s *Server) count(cmd *command) (node.Item, error) {
 	return item, err
 }
 
+func (cmd *command) needsCountOrAdd() bool {
+	return cmd.precedes('T', 'N') || cmd.precedes('t', 'N') || (cmd.has('C') && cmd.creates)
+}
+
+// countOrAdd is count for a command whose effect depends on whether it creates the number, which an
+// update does not tell. It also creates one despite a CAS number, which an update does not do.
+func (s *Server) countOrAdd(cmd *command) (node.Item, error) {
+	for range maxAttempts {
+		item, err := s.change(cmd.key, cmd.update)
+		if err == nil && cmd.touches {
+			return s.expireCounted(cmd, item)
+		}
+		if !isMissing(err) {
+			return item, err
+		}
+		add := node.Update{Op: node.Add, Data: strconv.AppendUint(nil, cmd.update.Initial, 10)}
+		if item, err = s.update(cmd.key, add, cmd.expiryOfNew()); !errors.Is(err, node.ErrExists) {
+			item.Data, cmd.isNew = add.Data, true
+			return item, err
+		}
+	}
+	return node.Item{}, errContended
+}
+
 // expireCounted sets the expiry time of the item that count has just written. No update both counts
 // and sets the time. So another write may come between, and its item must stay as it is.
 func (s *Server) expireCounted(cmd *command, item node.Item) (node.Item, error) {
+	cmd.oldTTL = item.TTL
 	touched, err := s.update(cmd.key, node.Update{Op: node.Touch, CAS: item.CAS}, cmd.expires)
 	if ignore(err, node.ErrConflict, node.ErrNotFound) != nil {
 		return item, errUnknownOutcome // after another error, the client might count again

@@ -11,16 +11,17 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 )
 
-// The flags of each meta command. Of memcached's, E and x are missing: a client cannot choose a CAS
-// number, and an item cannot be without a value.
+// The flags on which each meta command acts. As in memcached, it ignores the other known ones.
 const (
-	getFlags    = "bcfhklNOqRstuvTPL"
-	setFlags    = "bcCFIkMNOqsTPL"
-	deleteFlags = "bCIkOqTPL"
-	countFlags  = "bcCDJkMNOqtTvPL"
-	debugFlags  = "b"
+	getFlags    = "bcCfhklNOqRstTv"
+	setFlags    = "bcCFkMNOqsT"
+	deleteFlags = "bCkOq"
+	countFlags  = "bcCDJkMNOqtTv"
 
-	memcachedFlags = "bcCDEfFhIJklLMNOPqRsStTuvx"
+	knownFlags = "bcCDfFhIJklLMNOPqRstTuv"
+
+	// A client cannot choose a CAS number, and an item cannot be without a value.
+	unsupportedFlags = "Ex"
 )
 
 // maxOpaque is the length of the longest value of the flag O, in bytes.
@@ -30,10 +31,10 @@ var errBadToken = invalid("bad token in command line format")
 
 // beginMeta is begin for a meta command, such as "mg key v t Oabc". It also returns the value of
 // the flag M in upper case, or 0.
-func (c *conn) beginMeta(v verb, key []byte, flags [][]byte, allowed string) (cmd *command, mode rune) {
+func (c *conn) beginMeta(v verb, key []byte, flags [][]byte, used string) (cmd *command, mode rune) {
 	cmd = c.begin((*conn).replyMeta)
 	cmd.verb = v
-	if cmd.err = checkFlags(flags, allowed); cmd.err != nil {
+	if cmd.err = checkFlags(flags); cmd.err != nil {
 		return cmd, 0
 	}
 	var kept [128]byte
@@ -42,6 +43,10 @@ func (c *conn) beginMeta(v verb, key []byte, flags [][]byte, allowed string) (cm
 		switch {
 		case flag[0] == 'M' && (len(flag) != len("MS") || flag[1] == 0):
 			cmd.err = invalid("incorrect length for M token")
+		case strings.IndexByte(used, flag[0]) < 0:
+			if !parseFlag(new(command), flag[0], flag[1:]) {
+				cmd.err = errBadToken
+			}
 		case flag[0] == 'M':
 			mode = unicode.ToUpper(rune(flag[1]))
 		case !parseFlag(cmd, flag[0], flag[1:]):
@@ -58,16 +63,16 @@ func (c *conn) beginMeta(v verb, key []byte, flags [][]byte, allowed string) (cm
 	return cmd, mode
 }
 
-func checkFlags(flags [][]byte, allowed string) error {
+func checkFlags(flags [][]byte) error {
 	seen := uint64(0)
 	for _, flag := range flags {
 		letter := flag[0]
 		bit := uint64(1) << (letter % 64)
 		switch {
-		case strings.IndexByte(memcachedFlags, letter) < 0:
+		case strings.IndexByte(unsupportedFlags, letter) >= 0:
+			return invalid("flag " + string(letter) + " is not supported")
+		case strings.IndexByte(knownFlags, letter) < 0:
 			return invalid("invalid flag")
-		case strings.IndexByte(allowed, letter) < 0:
-			return invalid("flag " + string(letter) + " is not supported by this command")
 		case seen&bit != 0:
 			return invalid("duplicate flag")
 		}
@@ -106,7 +111,6 @@ func parseFlag(cmd *command, letter byte, token []byte) (ok bool) {
 		cmd.recache, ok = parseExpiry(token)
 	case 'C':
 		cmd.update.CAS, ok = parseUint(token, 64)
-		cmd.update.CAS = knownCAS(cmd.update.CAS)
 	case 'D':
 		cmd.update.Delta, ok = parseUint(token, 64)
 	case 'J':
@@ -134,6 +138,50 @@ func (s *style) has(letter byte) bool {
 func (s *style) eachFlag(yield func(flag string) bool) {
 	for flag, rest, ok := strings.Cut(s.flags, " "); ok && yield(flag); {
 		flag, rest, ok = strings.Cut(rest, " ")
+	}
+}
+
+// precedes reports whether a meta command has both flags, in this order.
+func (s *style) precedes(first, second byte) bool {
+	seen := false
+	for flag := range s.eachFlag {
+		if flag[0] == second {
+			return seen
+		}
+		seen = seen || flag[0] == first
+	}
+	return false
+}
+
+// ttlAt returns the TTL that the flag t or R sees. memcached applies flags in the order of the
+// line, so a later T or N has not changed the TTL yet.
+func (cmd *command) ttlAt(letter byte) time.Duration {
+	isBeforeT := cmd.touches && cmd.precedes(letter, 'T')
+	isBeforeN := cmd.isNew && cmd.precedes(letter, 'N')
+	switch {
+	case !isBeforeT && !isBeforeN:
+		return cmd.item.TTL
+	case cmd.isNew && !isBeforeN:
+		return cmd.created.ttl
+	case cmd.touches && !isBeforeT:
+		return cmd.expires.ttl
+	}
+	return cmd.oldTTL
+}
+
+// expiryOfNew returns the expiry time of an item that mg or ma creates. The later of N and T
+// counts.
+func (cmd *command) expiryOfNew() expiry {
+	if cmd.precedes('N', 'T') {
+		return cmd.expires
+	}
+	return cmd.created
+}
+
+// requireCAS makes the flag C a condition even if its number is 0.
+func (cmd *command) requireCAS() {
+	if cmd.has('C') {
+		cmd.update.CAS = knownCAS(cmd.update.CAS)
 	}
 }
 
@@ -165,8 +213,14 @@ func (c *conn) metaSet(args [][]byte) {
 	if cmd.err == nil && !ok {
 		cmd.err = invalid("invalid mode for ms M token")
 	}
+	switch op {
+	case node.Put, node.Replace:
+		cmd.requireCAS()
+	case node.Add:
+		cmd.update.CAS = 0 // memcached ignores it
+	}
 	cmd.update.Op, cmd.outdates = op, op != node.Add
-	cmd.creates = cmd.creates && (op == node.Append || op == node.Prepend)
+	cmd.creates = cmd.creates && cmd.appends()
 	c.submitWithValue(cmd, length, lineEnd)
 }
 
@@ -174,6 +228,7 @@ func (c *conn) metaSet(args [][]byte) {
 // any item, so it is deleted all the same.
 func (c *conn) metaDelete(args [][]byte) {
 	cmd, _ := c.beginMeta(verbDelete, args[0], args[1:], deleteFlags)
+	cmd.requireCAS()
 	c.submit(cmd)
 }
 
@@ -196,7 +251,11 @@ func (c *conn) metaCount(args [][]byte) {
 
 // metaDebug decodes me. Like mg, it loads a missing key.
 func (c *conn) metaDebug(args [][]byte) {
-	cmd, _ := c.beginMeta(verbGet, args[0], args[1:], debugFlags)
+	var flags [][]byte
+	if len(args) > 1 && string(args[1]) == "b" { // memcached ignores all else
+		flags = args[1:2]
+	}
+	cmd, _ := c.beginMeta(verbGet, args[0], flags, "b")
 	cmd.reply = (*conn).replyDebug
 	c.submit(cmd)
 }
@@ -207,7 +266,7 @@ func (c *conn) replyDebug(cmd *command) {
 		return
 	}
 	c.out = appendKey(append(c.out, "ME "...), cmd)
-	c.addLine(" exp=" + strconv.FormatInt(secondsLeft(&cmd.item), 10) +
+	c.addLine(" exp=" + strconv.FormatInt(secondsLeft(cmd.item.TTL), 10) +
 		" cas=" + strconv.FormatUint(cmd.item.CAS, 10) + " size=" + strconv.Itoa(len(cmd.item.Data)))
 }
 
@@ -215,7 +274,7 @@ func (c *conn) replyDebug(cmd *command) {
 func (c *conn) replyMeta(cmd *command) {
 	switch err := cmd.err; {
 	case cmd.isSilent():
-	case err == nil && cmd.has('v'):
+	case err == nil && cmd.has('v') && !cmd.isUnchanged():
 		c.out = strconv.AppendInt(append(c.out, "VA "...), int64(len(cmd.item.Data)), 10)
 		c.addFlags(cmd)
 		c.addDataBlock(cmd.item.Data)
@@ -225,13 +284,22 @@ func (c *conn) replyMeta(cmd *command) {
 		c.addCode("EN", cmd)
 	case errors.Is(err, node.ErrConflict):
 		c.addCode("EX", cmd)
-	case isNotStored(cmd):
+	case isNotStored(cmd), cmd.appends() && isMissing(err):
 		c.addCode("NS", cmd)
 	case isMissing(err):
 		c.addCode("NF", cmd)
 	default:
 		c.addLine(failureOf(err).line())
 	}
+}
+
+// isUnchanged reports whether the client of an mg has the value already, as its flag C says.
+func (cmd *command) isUnchanged() bool {
+	return cmd.update.CAS != 0 && cmd.update.CAS == cmd.item.CAS && cmd.isGet()
+}
+
+func (cmd *command) appends() bool {
+	return cmd.update.Op == node.Append || cmd.update.Op == node.Prepend
 }
 
 func (c *conn) addCode(code string, cmd *command) {
@@ -255,7 +323,9 @@ func (c *conn) addFlags(cmd *command) {
 			}
 		case 'c', 'f', 'h', 'l', 's', 't':
 			if cmd.err == nil {
-				c.out = appendFlag(append(c.out, ' ', letter), letter, &cmd.item)
+				c.out = appendFlag(append(c.out, ' ', letter), letter, cmd)
+			} else if letter == 'c' && cmd.verb == verbStore {
+				c.out = append(c.out, " c0"...)
 			}
 		}
 	}
@@ -271,8 +341,8 @@ func appendKey(out []byte, cmd *command) []byte {
 }
 
 // appendFlag appends what a flag wants to know of an item.
-func appendFlag(out []byte, flag byte, item *node.Item) []byte {
-	switch flag {
+func appendFlag(out []byte, flag byte, cmd *command) []byte {
+	switch item := &cmd.item; flag {
 	case 'c':
 		return strconv.AppendUint(out, item.CAS, 10)
 	case 'f':
@@ -280,16 +350,16 @@ func appendFlag(out []byte, flag byte, item *node.Item) []byte {
 	case 's':
 		return strconv.AppendInt(out, int64(len(item.Data)), 10)
 	case 't':
-		return strconv.AppendInt(out, secondsLeft(item), 10)
+		return strconv.AppendInt(out, secondsLeft(cmd.ttlAt('t')), 10)
 	}
 	return append(out, '0') // h and l: no member knows of all reads, so each one counts as the first
 }
 
 // secondsLeft returns the rest of an item's life in seconds, rounded up, and -1 if it does not
 // expire.
-func secondsLeft(item *node.Item) int64 {
-	if item.TTL == 0 {
+func secondsLeft(ttl time.Duration) int64 {
+	if ttl == 0 {
 		return -1
 	}
-	return int64((item.TTL-1)/time.Second) + 1
+	return int64((ttl-1)/time.Second) + 1
 }

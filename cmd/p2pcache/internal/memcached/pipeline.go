@@ -92,7 +92,7 @@ func (cmd *command) isPlainWrite() bool {
 	case verbStore:
 		return cmd.update.Op == node.Put
 	case verbCount:
-		return !cmd.touches && !cmd.created.past
+		return !cmd.touches && !cmd.created.past && !cmd.needsCountOrAdd()
 	default:
 		return cmd.verb == verbDelete || cmd.verb == verbTouch
 	}

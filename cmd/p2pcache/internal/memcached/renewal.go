@@ -3,7 +3,6 @@ package memcached
 import (
 	"errors"
 	"strconv"
-	"time"
 
 	"github.com/p2pcache/p2pcache/node"
 )
@@ -23,12 +22,11 @@ const (
 // An item has no room for that fact. So the winner is the client that adds a marker, whose key
 // names the item by its CAS number. The marker expires with the item.
 func (s *Server) assignRenewal(cmd *command) {
-	if cmd.creates && !cmd.created.past && isMissing(cmd.err) {
-		cmd.item, cmd.err = s.addPlaceholder(cmd.key, cmd.created.ttl)
+	if cmd.creates && isMissing(cmd.err) && !cmd.expiryOfNew().past {
+		cmd.item, cmd.err = s.addPlaceholder(cmd)
 	}
 	isPlaceholder := cmd.creates && len(cmd.item.Data) == 0
-	expiresSoon := cmd.item.TTL != 0 && cmd.item.TTL < cmd.recache.ttl
-	if cmd.err != nil || !isPlaceholder && !expiresSoon {
+	if cmd.err != nil || !isPlaceholder && !cmd.expiresSoon() {
 		return
 	}
 	marker := cmd.key + " renews " + strconv.FormatUint(cmd.item.CAS, 10)
@@ -38,11 +36,21 @@ func (s *Server) assignRenewal(cmd *command) {
 	}
 }
 
-// addPlaceholder adds an empty item. If another client has stored one first, it returns that.
-func (s *Server) addPlaceholder(key string, ttl time.Duration) (node.Item, error) {
-	item, err := s.change(key, node.Update{Op: node.Add, TTL: ttl})
-	if errors.Is(err, node.ErrExists) {
-		return s.cfg.Cache.GetItem(s.ctx, key)
+// expiresSoon reports whether the flag R finds the item due. memcached compares whole seconds.
+func (cmd *command) expiresSoon() bool {
+	if cmd.recache.ttl <= 0 {
+		return false
 	}
+	ttl := cmd.ttlAt('R')
+	return ttl != 0 && secondsLeft(ttl) < secondsLeft(cmd.recache.ttl)
+}
+
+// addPlaceholder adds an empty item. If another client has stored one first, it returns that.
+func (s *Server) addPlaceholder(cmd *command) (node.Item, error) {
+	item, err := s.change(cmd.key, node.Update{Op: node.Add, TTL: cmd.expiryOfNew().ttl})
+	if errors.Is(err, node.ErrExists) {
+		return s.cfg.Cache.GetItem(s.ctx, cmd.key)
+	}
+	cmd.isNew = err == nil
 	return item, err
 }

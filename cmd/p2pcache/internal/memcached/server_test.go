@@ -213,7 +213,7 @@ mg zz -> EN
 mg zz q -> 
 mg zz k Oa -> EN kzz Oa
 mg a N30 v -> VA 1 | x
-!mg a E1 -> CLIENT_ERROR flag E is not supported by this command
+!mg a E1 -> CLIENT_ERROR flag E is not supported
 mg a ! -> CLIENT_ERROR invalid flag
 mg a v v -> CLIENT_ERROR duplicate flag
 ms a 1 q | y -> 
@@ -242,6 +242,37 @@ ms new 1 T100 | x -> HD
 mg new R5 v -> VA 1 | x
 mg new R300 v -> VA 1 W | x
 mg new R300 v -> VA 1 Z | x
+ms o 1 T25 | x -> HD
+mg o T300 R30 -> HD
+mg o t T25 -> HD t300
+mg o T25 R25 -> HD
+mg o v R30 T300 -> VA 1 W | x
+ms o 1 | x -> HD
+mg o T100 t -> HD t100
+mg o v C1 -> VA 1 | x
+mg o v F1 I D2 J3 MS -> VA 1 | x
+mg o Cx -> CLIENT_ERROR bad token in command line format
+ms o 1 Rx | y -> CLIENT_ERROR bad token in command line format
+mg o S1 -> CLIENT_ERROR invalid flag
+ms o 1 ME C1 c v t | y -> NS c0
+ms o 1 C0 | x -> EX
+ms o 1 MA C0 f | y -> HD
+ms zz 1 MA C1 | y -> NS
+ms added 1 ME C1 | x -> HD
+md o C0 -> EX
+mg o t T-1 v -> VA 2 t100 | xy
+md o v t c -> NF
+mg o1 t N30 -> HD t-1 W
+mg o2 N30 t T60 -> HD t30 W
+mg o2 t N1 -> HD t60 Z
+mg o3 T60 t N30 -> HD t60 W
+ma o4 T60 N30 t v -> VA 1 t30 | 0
+ma o4 t T60 N30 C0 s f v -> VA 1 t30 | 1
+ma o4 t -> HD t60
+ma o5 t N30 -> HD t-1
+ma o6 N30 C1 v -> VA 1 | 0
+ma o6 N30 C1 v -> EX
+me zz v -> EN
 !ms tail 1 MA N30 | x -> HD
 !mg tail v -> VA 1 | x
 flush_all 1000 -> OK
@@ -252,6 +283,15 @@ get b -> END
 flush_all -> OK
 get m -> END
 `
+
+func TestAConditionalGetOmitsAValueThatTheClientHas(t *testing.T) {
+	_, addr := start(t, memcached.Config{})
+	c := dial(t, addr)
+	c.wants("ms a 1 c\r\nx\r\n", "HD c1\r\n")
+	c.wants("mg a v C1 s\r\n", "HD s1\r\n")
+	c.wants("mg a v C0\r\n", "VA 1\r\nx\r\n")
+	c.wants("ms a 1\r\ny\r\nmg a v C1\r\n", "HD\r\nVA 1\r\ny\r\n")
+}
 
 // A second reply to one command would make each later call get the reply to the one before.
 func TestACommandWithAnUnknownEndGetsOneReply(t *testing.T) {
