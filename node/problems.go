@@ -445,12 +445,23 @@ func (g *Group) originProblem(f origin.Failures) (_ Problem, ok bool) {
 		p.Remedy = "check this member's credentials for the origin, and its network"
 	case f.Failed > 0:
 		p.Critical = f.IsDown || f.FailsMostly
-		p.Message = fmt.Sprintf("the origin of group %q is failing: %d of the last %d loads failed", g.name, f.Failed, f.Calls)
+		p.Message = fmt.Sprintf("the origin of group %q is failing: %s", g.name, failedLoads(f))
 		p.Remedy = "fix the cause of the last error; if that is the origin, check that it is up, is reachable and accepts this member's credentials"
 	default:
 		return p, false
 	}
 	return p, true
+}
+
+func failedLoads(f origin.Failures) string {
+	text := fmt.Sprintf("%d of the last %d loads failed", f.Failed, f.Calls)
+	if f.Calls == 1 {
+		text = "the last load failed"
+	}
+	if f.Age > 0 {
+		text += fmt.Sprintf(", %.0f min ago", f.Age.Minutes())
+	}
+	return text
 }
 
 // problemLoadsAbandoned is listed while a Loader ignores the end of its context.

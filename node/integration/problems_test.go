@@ -87,8 +87,14 @@ func TestProblemsListAFailingOriginWhileItFails(t *testing.T) {
 		get("failing", 3)
 		time.Sleep(time.Minute)
 		wantListed(t, n, down)
-		time.Sleep(time.Minute) // without loads
+		time.Sleep(time.Hour) // without loads
+		wantListed(t, n, node.Problem{Kind: down.Kind, Subject: "scores", Message: "3 of the last 3 loads failed, 61 min ago; last error: GET"})
+		get("absent", 1)
 		wantNotListed(t, n, down.Kind)
+
+		get("failing", 1)
+		time.Sleep(2 * time.Second)
+		wantListed(t, n, node.Problem{Kind: down.Kind, Subject: "scores", Message: "the last load failed; last error: GET"})
 	})
 }
 

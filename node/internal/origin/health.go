@@ -314,16 +314,21 @@ func (c *Call) silenceLocked(now time.Time) time.Duration {
 
 // An origin is reported as failing if minFailures of its last maxOutcomes calls have failed, each
 // for a different subject. That is rare at an error rate of 1%, and common at 10%.
+//
+// A member may own fewer keys than that. So an origin is also reported from answerWithin after a
+// failure until its next answer, which a busy origin that works gives sooner.
 const (
-	minFailures = 3
-	maxOutcomes = 20
+	minFailures  = 3
+	maxOutcomes  = 20
+	answerWithin = 2 * time.Second
 
 	// Failures are forgotten after answersToForget answers in a row. A warm cache makes few calls,
 	// so one answer is enough once the last failure is recoveryTime old.
 	answersToForget = 10
 	recoveryTime    = 10 * time.Second
 
-	// failingShownFor is how long after its last failure an origin is reported as failing.
+	// failingShownFor is how long failures count as recent. An idle member cannot detect that its
+	// origin has recovered, so older ones are never critical.
 	failingShownFor = 2 * time.Minute
 
 	// maxErrorBytes limits the length of Failures.LastError.
@@ -338,6 +343,9 @@ type Failures struct {
 	IsDown      bool // the latest calls have all failed
 	FailsMostly bool // more than half of the calls have failed
 
+	// Age is the time since the last failure, in whole minutes.
+	Age time.Duration
+
 	// LastError is the text of a recent failure, which may be a probe's. It may contain secrets.
 	LastError string
 }
@@ -351,6 +359,22 @@ type outcomes struct {
 	answers   int        // answers since the latest failure in recent
 	failedAt  time.Time
 	lastError string
+
+	unanswered unanswered
+}
+
+// unanswered has the unexpected failures since the latest answer, whatever their subjects.
+type unanswered struct {
+	calls       int
+	first, last time.Time
+}
+
+func (u *unanswered) add(now time.Time) {
+	if u.calls == 0 {
+		u.first = now
+	}
+	u.calls++
+	u.last = now
 }
 
 type outcome struct {
@@ -380,12 +404,16 @@ func (o *Origin) Failures() Failures {
 			inRow++
 		}
 	}
-	if failed < minFailures || r.hasRecoveredLocked() || time.Since(r.failedAt) >= failingShownFor {
-		return f
+	switch u := r.unanswered; {
+	case failed >= minFailures && !r.hasRecoveredLocked() && time.Since(r.failedAt) < failingShownFor:
+		f.Failed, f.Calls = failed, len(r.recent)
+		f.IsDown = inRow >= minFailures
+		f.FailsMostly = unexpected >= minFailures && 2*unexpected > f.Calls
+		f.Age = min(time.Since(r.failedAt), time.Since(u.last)).Truncate(time.Minute)
+	case u.calls > 0 && time.Since(u.first) >= answerWithin:
+		f.Failed, f.Calls = u.calls, u.calls
+		f.Age = time.Since(u.last).Truncate(time.Minute)
 	}
-	f.Failed, f.Calls = failed, len(r.recent)
-	f.IsDown = inRow >= minFailures
-	f.FailsMostly = unexpected >= minFailures && 2*unexpected > f.Calls
 	return f
 }
 
@@ -408,6 +436,7 @@ func (r *outcomes) noteFailedCall(c *Call, err error) {
 func (r *outcomes) noteAnswer(keys []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	r.unanswered = unanswered{}
 	if r.answers >= maxOutcomes && len(r.recent) == maxOutcomes { // recent has only answers
 		return
 	}
@@ -435,6 +464,11 @@ func (r *outcomes) noteFailure(keys []string, err error) {
 	}
 	if r.answers == 0 { // otherwise a key that keeps failing would prevent the recovery
 		r.failedAt = time.Now()
+	}
+	if !failure.expected {
+		r.unanswered.add(time.Now())
+	}
+	if !failure.expected || r.unanswered.calls == 0 { // an expected error does not explain an outage
 		r.lastError = text
 	}
 }
@@ -466,8 +500,9 @@ func (r *outcomes) hasRecoveredLocked() bool {
 	return r.answers >= answersToForget || (r.answers > 0 && time.Since(r.failedAt) >= recoveryTime)
 }
 
-// errorText returns an error's text, truncated to about maxErrorBytes. It cuts between words,
-// because a password in a truncated URL could not be recognized and redacted later.
+// errorText returns an error's text, truncated to about maxErrorBytes. It drops a cut word that
+// has a colon, because a password in a truncated URL could not be recognized and redacted later.
+// Other words stay, because some languages have no spaces.
 func errorText(err error) string {
 	if errors.Is(err, keystate.ErrGoexit) { // see Origin.call
 		return "the loader panicked or called runtime.Goexit"
@@ -476,7 +511,11 @@ func errorText(err error) string {
 	if len(text) <= maxErrorBytes {
 		return text
 	}
-	return text[:strings.LastIndexByte(text[:maxErrorBytes], ' ')+1] + "..."
+	text = strings.ToValidUTF8(text[:maxErrorBytes], "")
+	if word := strings.LastIndexByte(text, ' ') + 1; strings.Contains(text[word:], ":") {
+		text = text[:word]
+	}
+	return text + "..."
 }
 
 // One failing key does not show that the origin is failing. So health and outcomes count distinct

@@ -2,6 +2,7 @@ package origin_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -30,6 +31,21 @@ func TestInconclusiveAnswersDoNotHideAFailingOrigin(t *testing.T) {
 	}
 	if got, want := o.Failures(), (origin.Failures{Failed: 3, Calls: 3, IsDown: true, FailsMostly: true, LastError: "EOF"}); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
+	}
+}
+
+func TestALongErrorKeepsItsTextButNoPartOfAPassword(t *testing.T) {
+	for text, want := range map[string]string{
+		strings.Repeat("語", 200):                               strings.Repeat("語", 170) + "...",
+		"GET https://app:" + strings.Repeat("語", 200) + "@db/": "GET ...",
+	} {
+		o, _ := newOrigin(origin.Config{Load: func(context.Context, string) (origin.Value, error) {
+			return origin.Value{}, errors.New(text)
+		}})
+		o.Load(t.Context(), "key", nil)
+		if got := o.Failures().LastError; got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
 	}
 }
 
@@ -70,6 +86,10 @@ func TestAnOriginIsJudgedByDistinctKeys(t *testing.T) {
 		"e1+f1 e2+f1 e3+f1":          {},
 		"f1+f2+f3":                   {},
 		"f1 f2 f3 v1 wait f1 f1 f1":  {},
+		"f1 wait":                    {isListed: true},
+		"f1 v1 f1 wait":              {isListed: true},
+		"f1 wait v1":                 {},
+		"e1 o1 wait":                 {},
 		"e1 e2 e3 e4 f1":             {isListed: true},
 		"o1 o2 o3 o4":                {isListed: true},
 	} {
