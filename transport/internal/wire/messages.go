@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/encoding/protowire"
@@ -332,8 +333,11 @@ func AppendReply(b []byte, resp *Response) []byte {
 func appendReplyHead(b []byte, resp *Response, peer bool) []byte {
 	b = protofield.AppendNumber(b, replyCode, uint64(resp.Code))
 	if resp.Text != "" {
-		room := min(MaxErrorText, maxFailure-len(cutCauses(resp.Causes)))
-		b = protofield.AppendBytes(b, replyText, resp.Text[:min(len(resp.Text), room)])
+		text := resp.Text
+		if room := min(MaxErrorText, maxFailure-len(cutCauses(resp.Causes))); len(text) > room {
+			text = strings.ToValidUTF8(text[:room], "")
+		}
+		b = protofield.AppendBytes(b, replyText, text)
 	}
 	if resp.TTL > 0 {
 		b = protofield.AppendVarint(b, replyTTL, uint64(CeilMillis(resp.TTL)))
