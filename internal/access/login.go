@@ -14,6 +14,10 @@ const LoginChallenge = `Basic realm="p2pcache: the password is the client token"
 // ErrNoToken means that a request lacks the client token, and that the member has one.
 var ErrNoToken = errors.New(`authentication required; send the client token in the header "Authorization: Bearer TOKEN"`)
 
+// ErrWrongLogin means that a request may log in, and that its password is not the client token.
+var ErrWrongLogin = errors.New("wrong client token: the password is not one of this member's tokens; " +
+	"if the token was rotated, log in with the new one")
+
 // ErrTokenNotSet means that a client must authenticate, but that the member has no client token.
 var ErrTokenNotSet = errors.New("authentication required, but this member has no client token; " +
 	"configure a client token on all members, and send it with each request")

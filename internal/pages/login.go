@@ -16,7 +16,12 @@ import (
 // to show. The dashboard's own requests never ask for the password: they time out and repeat faster
 // than a user can type.
 func (p *Pages) offerLogin(w http.ResponseWriter, r *http.Request, reason error) error {
-	if !wantsHTML(r) || !errors.Is(p.shown.Load().node.CheckClient(r), access.ErrNoToken) {
+	ofToken := p.shown.Load().node.CheckClient(r)
+	isWrong := errors.Is(ofToken, access.ErrWrongLogin)
+	if isWrong {
+		reason = ofToken
+	}
+	if !wantsHTML(r) || (!isWrong && !errors.Is(ofToken, access.ErrNoToken)) {
 		return reason
 	}
 	if !access.MayLogIn(r) {
@@ -24,7 +29,7 @@ func (p *Pages) offerLogin(w http.ResponseWriter, r *http.Request, reason error)
 	}
 	// It comes first, because some browsers stop at a scheme that they do not know.
 	w.Header().Set("WWW-Authenticate", access.LoginChallenge)
-	return reason
+	return fmt.Errorf("%w\n\nTo log in, reload the page, and enter any user name, and the client token as the password", reason)
 }
 
 func wantsHTML(r *http.Request) bool { return strings.Contains(r.Header.Get("Accept"), "text/html") }

@@ -17,6 +17,7 @@ type Caller struct {
 	token string // the valid token that it shows, or ""
 
 	refusal   error      // the error of Identify, if any
+	logsIn    bool       // it shows a password that may count as the token
 	forwarded bool       // a proxy has passed the request on
 	from, to  netip.Addr // the ends of the connection
 }
@@ -40,19 +41,20 @@ func Identify(r *http.Request, tokens access.Tokens) (Caller, error) {
 	case onMachine && isForeignPage(r) && c.token == "":
 		return Caller{refusal: errForeignPage}, errForeignPage
 	case !ok && c.Local:
-		c.token = loginOf(r, tokens)
+		c.token, c.logsIn = loginOf(r, tokens)
 	}
 	return c, nil
 }
 
-// loginOf returns the token with which a browser has logged in, or "". The user name is ignored. A
-// wrong password is no error, because it may not be meant for this server: see tokenOf.
-func loginOf(r *http.Request, tokens access.Tokens) string {
+// loginOf returns the token with which a browser has logged in, or "", and whether it has tried to.
+// The user name is ignored. A wrong password is no error, because it may not be meant for this
+// server: see tokenOf.
+func loginOf(r *http.Request, tokens access.Tokens) (token string, tried bool) {
 	_, password, ok := r.BasicAuth()
 	if !ok || !access.MayLogIn(r) {
-		return ""
+		return "", false
 	}
-	return tokens.Match(password)
+	return tokens.Match(password), true
 }
 
 // isForeignPage reports whether a browser sent r for a web page that this server did not serve.

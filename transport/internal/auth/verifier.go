@@ -266,6 +266,8 @@ func (v *Verifier) ClientError(c Caller) error {
 		return access.ErrTokenNotSet
 	case c.forwarded && c.from.IsLoopback():
 		return errForwarded
+	case c.logsIn:
+		return access.ErrWrongLogin
 	}
 	return access.ErrNoToken
 }
