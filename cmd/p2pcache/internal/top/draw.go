@@ -57,7 +57,7 @@ func (m Model) draw() string {
 	var b strings.Builder
 	line := func(text string) { b.WriteString(ansi.Truncate(text, m.width, "…") + "\n") }
 	line(m.title())
-	line("")
+	line(m.status())
 	line(headline(all, len(members)))
 	line(accent.Styled(sparkline(m.history, m.width)))
 	line("")
@@ -102,18 +102,23 @@ func (m Model) rates() (members []summary.Line, all summary.Line) {
 }
 
 func (m Model) title() string {
+	name := func(name string) string { return shorten(sanitize.Line(name), m.width/4) }
 	group := "all groups"
 	if m.cfg.Group != "" {
-		group = "group " + sanitize.Line(m.cfg.Group)
+		group = "group " + name(m.cfg.Group)
 	}
-	title := bold.Styled("p2pcache") + faint.Styled(fmt.Sprintf("  via %s · %s · every %v", sanitize.Line(m.now.Self), group, m.cfg.Interval))
+	return bold.Styled("p2pcache") + faint.Styled(fmt.Sprintf("  via %s · %s · every %v", name(m.now.Self), group, m.cfg.Interval))
+}
+
+// status says why the screen is not current. It has its own line, so that no name can push it out.
+func (m Model) status() string {
 	switch {
 	case m.err != nil:
-		return title + "  " + bad.Styled("refresh failed: "+sanitize.Line(m.err.Error()))
+		return bad.Styled("refresh failed: " + sanitize.Line(m.err.Error()))
 	case m.paused:
-		return title + "  " + warn.Styled("paused")
+		return warn.Styled("paused")
 	}
-	return title
+	return ""
 }
 
 func headline(all summary.Line, members int) string {
@@ -192,12 +197,22 @@ func pad(text string, width int) string {
 	if left {
 		width = -width
 	}
-	text = ansi.Truncate(text, width, "…")
+	text = shorten(text, width)
 	space := strings.Repeat(" ", width-ansi.StringWidth(text))
 	if left {
 		return text + space
 	}
 	return space + text
+}
+
+// shorten leaves out the middle of a text that is too wide. The names of pods differ at their ends.
+func shorten(text string, width int) string {
+	whole := ansi.StringWidth(text)
+	if whole <= width {
+		return text
+	}
+	tail := ansi.TruncateLeft(text, whole-width/2+1, "") // a wide character at the cut stays
+	return ansi.Truncate(text, width-ansi.StringWidth(tail), "…") + tail
 }
 
 // lastEvents returns the newest events that fit on the screen, the newest first.
@@ -231,6 +246,8 @@ func rate(n float64) string {
 		return fmt.Sprintf("%.1fk", n/1e3)
 	case n >= 100 || n == 0:
 		return humanize.Comma(int64(n + 0.5))
+	case n < 0.1:
+		return fmt.Sprintf("%.1g", n)
 	}
 	return fmt.Sprintf("%.1f", n)
 }

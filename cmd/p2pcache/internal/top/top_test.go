@@ -134,6 +134,22 @@ func TestNoNameOrErrorControlsTheTerminal(t *testing.T) {
 	}
 }
 
+func TestLongNamesAndLowRatesStayReadable(t *testing.T) {
+	doc := moment(1)
+	doc.UnixMilli, doc.Self = 100_000_000, strings.Repeat("語", 80)
+	doc.Members[1].Name = "p2pcache-7d9f8c6b5d-x2x4z"
+	doc.Lost[0].Name = doc.Self
+	cfg := top.Config{Interval: time.Millisecond, Look: func(context.Context) (*pages.Cluster, error) { return doc, nil }}
+	m, _ := top.New(cfg, moment(0)).Update(tea.WindowSizeMsg{Width: 80, Height: 24})
+	m, _ = look(t, m, m.Init())
+	m, _ = m.Update(tea.KeyPressMsg{Text: "p", Code: 'p'})
+	for _, want := range []string{"all groups", "paused", "-x2x4z", "0.005 gets/s", "lost 1m ago"} {
+		if shown := screen(m); !strings.Contains(shown, want) {
+			t.Errorf("no %q in\n%s", want, shown)
+		}
+	}
+}
+
 func TestTheFirstScreenDoesNotShowTotalsAsRates(t *testing.T) {
 	shown := screen(top.New(top.Config{Interval: time.Second}, moment(7)))
 	if strings.Contains(shown, "3,500") || !strings.Contains(shown, "- gets/s") {
