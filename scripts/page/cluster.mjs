@@ -47,7 +47,8 @@ export async function startProxy(prefix, member) {
 
 // startNode starts a process and waits until it says that it is ready.
 export async function startNode(binary, name, args) {
-  const child = spawn(binary, ['serve', '--name', name, '--listen', '127.0.0.1:0', '--gossip', '127.0.0.1:0', ...args], {stdio: ['ignore', 'pipe', 'pipe']});
+  const anyPort = args.includes('--listen') ? [] : ['--listen', '127.0.0.1:0'];
+  const child = spawn(binary, ['serve', '--name', name, ...anyPort, '--gossip', '127.0.0.1:0', ...args], {stdio: ['ignore', 'pipe', 'pipe']});
   let logs = '';
   child.stderr.on('data', text => { logs += text; });
   const exited = once(child, 'exit');

@@ -34,6 +34,26 @@ async function usesTheDashboard(page) {
   await says(page, '#found .result', /^Removed/);
 }
 
+async function tellsAWrongTokenFromNone(page, url) {
+  const withoutLogin = await (await fetch(url, {headers: {Accept: 'text/html'}})).text();
+  assert.doesNotMatch(withoutLogin, /wrong/);
+  assert.match(withoutLogin, /client token as the password/);
+  assert.equal(await logIn(page, url, 'wrong'), 401);
+  await says(page, 'body', /^wrong client token[^]*client token as the password/);
+  const headers = {Authorization: 'Basic ' + btoa('anybody:wrong')};
+  for (const path of ['debug/ring', '_gocache/pages/home']) {
+    assert.match(await (await fetch(url + path, {headers})).text(), /wrong client token/, path);
+  }
+}
+
+async function explainsARotation(page) {
+  await says(page, '#healthText', /^Logged out of pod$/);
+  await says(page, '#problems', /token may have been rotated\. Reload the page to log in/);
+  await says(page, '#pauseText', /^Logged out$/);
+  await says(page, '#safe', /Unknown[^]*Logged out/);
+  assert.doesNotMatch(await page.evaluate(() => document.body.innerText), /not responding|No response/);
+}
+
 // attempts run in a page of another origin. Each gets the URL of a group, and ends with the reply.
 const attempts = {
   image: group => new Promise(done => Object.assign(new Image(), {onerror: done, onload: done, src: group + '/image'})),
@@ -99,7 +119,7 @@ export async function logsIn(browser, binary, closing) {
 
   const context = await browser.createBrowserContext(), page = await context.newPage();
   page.setDefaultTimeout(patience);
-  assert.equal(await logIn(page, url, 'wrong'), 401);
+  await tellsAWrongTokenFromNone(page, url);
   assert.equal(await logIn(page, url, token), 200);
   await usesTheDashboard(page);
 
@@ -112,7 +132,7 @@ export async function logsIn(browser, binary, closing) {
 
   writeFileSync(tokenFile, 'the-next-token');
   member.child.kill('SIGHUP');
-  await says(page, '#problems', /Reload the page to log in/);
+  await explainsARotation(page);
   await page.goto(`http://anybody:the-next-token@${forwarded.listen}/`);
   await says(page, '#healthText', /^The only member is up$/);
   await context.close();

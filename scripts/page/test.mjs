@@ -14,9 +14,11 @@ import {join} from 'node:path';
 import assert from 'node:assert/strict';
 import {openBrowser, patience} from './browser.mjs';
 import {startCallers, startFailingOrigin, startNode, startOrigin, startProxy} from './cluster.mjs';
+import {staysCurrent} from './current.mjs';
 import {checkLayout} from './layout.mjs';
 import {logsIn} from './login.mjs';
 import {bindsActionsToTheirKeys} from './lookup.mjs';
+import {showsAnyText} from './text.mjs';
 
 const [, , binary, screenshots] = process.argv;
 if (!screenshots) throw new Error('usage: node test.mjs BINARY SCREENSHOTS');
@@ -383,7 +385,7 @@ async function showsWhatAStopDoes() {
   await seesAPausedMember(nodes, write);
 
   await stopAll();
-  await says('#safe', /Unknown[^]*not responding/);
+  await says('#safe', /Unknown[^]*No response from a/);
   for (const name of ['a', 'b', 'c']) await start(name);
   await visit(nodes[0]);
   await healthIs('All 3 members are up, but snapshots are not restored yet');
@@ -678,6 +680,8 @@ try {
   await byKeyboard('user:1');
   if (process.env.TEST_TIER === 'long') await showsFaults(nodes);
   await bindsActionsToTheirKeys(page.browser(), binary, closing, screenshots);
+  await staysCurrent(page.browser(), binary, closing, screenshots);
+  await showsAnyText(page.browser(), binary, closing, screenshots);
   await logsIn(page.browser(), binary, closing);
   assert.deepEqual(problems, [], 'what the browser complained of');
   console.log(`ok: screenshots are in ${screenshots}`);

@@ -162,15 +162,15 @@ function showNumbers() {
   const slot = pointAt(past.over), {seconds: elapsed, counted} = slot || past.latest;
   const rate = n => elapsed ? count(n / elapsed) : '–';
   const totals = slot ? null : idleTotals()?.all;
-  $('gets').textContent = rate(counted.total);
-  $('failedGets').textContent = rate(counted.failed);
+  setText('gets', rate(counted.total));
+  setText('failedGets', rate(counted.failed));
   $('failedGetsNow').classList.toggle('failing', counted.failed > 0);
-  $('p99').textContent = seconds(quantile(0.99, counted.buckets, past.bounds));
-  $('p50').textContent = seconds(quantile(0.5, counted.buckets, past.bounds));
-  $('loads').textContent = rate(counted.loads);
-  $('errors').textContent = rate(counted.errors);
+  setText('p99', seconds(quantile(0.99, counted.buckets, past.bounds)));
+  setText('p50', seconds(quantile(0.5, counted.buckets, past.bounds)));
+  setText('loads', rate(counted.loads));
+  setText('errors', rate(counted.errors));
   $('failedNow').classList.toggle('failing', counted.errors > 0);
-  $('when').textContent = totals ? `· hit ratio of all ${count(totals.total)} since the start` : '';
+  setText('when', totals ? `· hit ratio of all ${count(totals.total)} since the start` : '');
   showPeriod('.of-chart', slot ? 'at ' + clock(past.over * slotSeconds * 1000 - view.skew) : lastSeconds(elapsed));
   showSources(totals || counted);
   showWrites(counted, elapsed);
@@ -180,17 +180,17 @@ const lastSeconds = s => s ? 'last ' + duration(Math.max(1, Math.round(s))) : ''
 
 // showPeriod tells the period of the figures in some cards.
 function showPeriod(selector, text) {
-  for (const e of document.querySelectorAll(selector)) e.textContent = text;
+  for (const e of document.querySelectorAll(selector)) patch(e, [new Text(text)]);
 }
 
 function showWrites(counted, elapsed) {
   for (const field of ['writes', 'unknown', 'revocations', 'leaseWaits']) {
-    $(field).textContent = rate(counted[field], elapsed);
+    setText(field, rate(counted[field], elapsed));
   }
   $('unknownNow').classList.toggle('failing', counted.unknown > 0);
   $('leaseWaitsNow').classList.toggle('failing', counted.leaseWaits > 0);
-  $('writeP99').textContent = seconds(quantile(0.99, counted.writeBuckets, past.bounds));
-  $('writeP50').textContent = seconds(quantile(0.5, counted.writeBuckets, past.bounds));
+  setText('writeP99', seconds(quantile(0.99, counted.writeBuckets, past.bounds)));
+  setText('writeP50', seconds(quantile(0.5, counted.writeBuckets, past.bounds)));
 }
 
 addEventListener('resize', showCharts); // labels are placed in pixels, and a paused page draws nothing
@@ -213,6 +213,6 @@ function showSources(counted) {
     make('h3', '', title, share(sum(items.map(i => i.n)))), make('ul', '', null, ...items.map(item)));
   const answered = sources.map((s, i) => ({...s, n: counted.gets[i]}));
   const failed = counted.causes.map(([cause, n]) => ({name: 'failed', text: failureTexts.get(cause), n}));
-  $('sources').replaceChildren(
-    part('Hit ratio', answered.filter(s => s.hit)), part('Misses', answered.filter(s => !s.hit)), part('Failures', failed, 'failures'));
+  fill('sources', [
+    part('Hit ratio', answered.filter(s => s.hit)), part('Misses', answered.filter(s => !s.hit)), part('Failures', failed, 'failures')]);
 }

@@ -21,7 +21,7 @@ const lagText = s => s < 60 ? Number(s.toFixed(s < 10 ? 2 : 0)) + ' s' : duratio
 function showDatabases(cluster) {
   const all = databasesOf(cluster);
   const rows = all.slice(0, databasesShown).map(d => {
-    const row = make('tr'), isBehind = d.used > 1;
+    const row = keyed(make('tr'), d.name), isBehind = d.used > 1;
     cell(row, '', named(d.name));
     cell(row, '', isBehind ? pill('bad', 'behind') : pill('good', 'current'));
     cell(row, isBehind ? 'lag failing' : 'lag', bar(d.used, `${lagText(d.lag_seconds)} of ${lagText(d.max_lag_seconds)}`));
@@ -38,7 +38,7 @@ function showDatabases(cluster) {
 function showReloads(queries) {
   const hasSeveralDatabases = new Set(queries.map(q => q.database)).size > 1;
   const rows = queries.map(q => {
-    const row = make('tr'), notes = hasSeveralDatabases ? [make('div', 'muted', brief('Database: ' + q.database))] : [];
+    const row = keyed(make('tr'), q.database, q.sql), notes = hasSeveralDatabases ? [make('div', 'muted', brief('Database: ' + q.database))] : [];
     cell(row, 'why', sqlText(q.sql), ...notes);
     cell(row, 'num', count(q.reloads));
     cell(row, 'num', count(q.runs));

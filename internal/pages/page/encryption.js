@@ -14,6 +14,5 @@ function encryptionOf(cluster, own) {
 
 function showEncryption(cluster) {
   const own = cluster.members.find(m => m.name === cluster.self)?.stats?.encryption;
-  const text = own ? '· member traffic is ' + encryptionOf(cluster, own) : '';
-  if ($('encryption').textContent !== text) $('encryption').textContent = text; // keeps a selection
+  setText('encryption', own ? '· member traffic is ' + encryptionOf(cluster, own) : '');
 }

@@ -17,34 +17,29 @@ function problemsOf(doc, silent, now) {
 }
 
 // setItems shows about the first most of items in a list. An item is {name, text}, and may have
-// further lines in details. Lines that have not changed stay, so that they can be copied.
+// further lines in details.
 function setItems(id, items, most, whereTheRestIs = '') {
   const more = items.length - most;
   const shown = more > 1 ? [...items.slice(0, most), {text: `and ${more} more${whereTheRestIs}`}] : items;
   const lines = shown.flatMap(item => [item, ...item.details || []]).map(p => {
-    const line = make('li', p.note ? 'note' : '', null, plain(brief(p.text)));
+    const line = keyed(make('li', p.note ? 'note' : '', null, plain(brief(p.text))), p.note, p.kind, p.name);
     if (p.name) line.prepend(make('b', '', brief(p.name)), ' ');
     if (p.severity) line.prepend(pill(p.state, p.severity), ' ');
     if (p.command) line.append(make('code', '', p.command), p.after);
     return line;
   });
-  const list = $(id);
-  lines.forEach((line, i) => {
-    if (!list.children[i]) list.append(line);
-    else if (!list.children[i].isEqualNode(line)) list.children[i].replaceWith(line);
-  });
-  while (list.children.length > lines.length) list.lastChild.remove();
+  fill(id, lines);
 }
 
 function setHealth(state, text, problems) {
   $('health').dataset.state = state;
   $('healthSign').setAttribute('d', signs[state]);
-  if ($('healthText').textContent !== plain(text)) $('healthText').textContent = plain(text); // else it would be read aloud again
+  setText('healthText', text);
   $('health').classList.toggle('wide', problems.some(p => p.severity));
   setItems('problems', problems, 8, ': run p2pcache members');
 }
 
-// failingShare is the share of Gets, loads or writes that may fail before that is a problem.
+// failingShare is the share of Gets or writes that may fail before that is a problem.
 const failingShare = 0.05;
 
 // differenceOf describes a group that members do not have alike.
@@ -65,13 +60,10 @@ function failedGetsOf(counted) {
 }
 
 // failedRequestsOf lists the requests that have lately failed as problems. Each has a clause for the
-// headline, because members that serve may still fail every request.
+// headline, because members that serve may still fail every request. The members report a
+// failing origin themselves, because only they know the cause.
 function failedRequestsOf(counted) {
-  const {loads, errors, writes, unknown, failedDownloads} = counted, failures = failedGetsOf(counted);
-  if (errors > failingShare * loads) {
-    const text = `is failing: ${percent(Math.min(1, errors / loads))} of loads failed in the last 30 s`;
-    failures.push({state: 'warn', kind: 'origin-failing', name: 'The origin', text, clause: 'the origin is failing'});
-  }
+  const {writes, unknown, failedDownloads} = counted, failures = failedGetsOf(counted);
   if (unknown > failingShare * writes) {
     const text = `are failing: ${percent(unknown / writes)} had an unknown outcome in the last 30 s`;
     failures.push({state: 'warn', name: 'Writes', text, clause: 'writes are failing'});
@@ -92,8 +84,7 @@ function observedProblemsOf(doc, cluster, report, silent, now) {
   // A member that is rejected for lack of encryption also seems unreachable, which is misleading.
   const rejected = (cluster?.unencrypted || []).filter(m => m.refused).map(m => m.member);
   const ofMembers = problemsOf(doc, silent, now).filter(p => !rejected.includes(p.name) && !isReported(p.kind, ownProblemsOf(report, p.name)));
-  const failures = failedRequestsOf(lately()).filter(p => !isReported(p.kind, report.problems));
-  return [...ofMembers, ...failures, ...slowWritesProblem(cluster)];
+  return [...ofMembers, ...failedRequestsOf(lately()), ...slowWritesProblem(cluster)];
 }
 
 // headlineOf counts the members that are up, and names the first problems.
@@ -132,14 +123,22 @@ function showHealth(doc, cluster, report, silent, differing, now) {
 function showView(doc) {
   const v = doc.view, size = v?.members?.length;
   const known = v?.number ? `View ${v.number} has ${size} ${size === 1 ? 'member' : 'members'}, and its leader is ${v.leader}.` : 'This member is in no view.';
-  const text = plain(brief(known + (v?.waiting_for ? ` This member has no majority, and is waiting for ${listed(v.waiting_for)}.` : '')));
-  if ($('view').textContent !== text) $('view').textContent = text; // keeps a selection
+  setText('view', brief(known + (v?.waiting_for ? ` This member has no majority, and is waiting for ${listed(v.waiting_for)}.` : '')));
 }
 
-// showGone greys out the page once its node does not answer.
-function showGone(name, since, reason) {
+const logInAgain = 'The client token may have been rotated. Reload the page to log in.';
+
+// outageOf explains an error of ask. Only a reload makes the browser ask for the password.
+function outageOf(e, name) {
+  if (e.cause === 401) return {headline: `Logged out of ${name}`, advice: logInAgain, short: 'Logged out'};
+  if (e.cause) return {headline: `No data from ${name}`, advice: e.message, short: 'Offline'};
+  return {headline: `No response from ${name}`, advice: 'Retrying every second.', short: 'Offline'};
+}
+
+// showGone greys out the page once it gets no data from its node.
+function showGone(name, since, {headline, advice}) {
   document.body.classList.add('gone');
-  setHealth('bad', `No response from ${name || 'this member'}`,
-    [{name: '', text: `since ${clock(since)}, for ${duration((Date.now() - since) / 1000)}. The data below is from that time. ${reason}`}]);
+  setHealth('bad', headline,
+    [{name: '', text: `since ${clock(since)}, for ${duration((Date.now() - since) / 1000)}. The data below is from that time. ${advice}`}]);
   document.title = '✕ ' + plain(name) + ' · p2pcache';
 }

@@ -1,7 +1,8 @@
 // The box to look a key up, get it or remove it. Keys are bytes: what is typed is taken as UTF-8,
 // or with %XX for single bytes.
 
-const preview = 4096;
+// The preview has the first bytes of a value: as text, or fewer as a dump.
+const preview = 4096, dumped = 512;
 
 const hex = b => b.toString(16).toUpperCase().padStart(2, '0');
 const inPath = b => /[A-Za-z0-9_~.-]/.test(String.fromCharCode(b)) && b < 128 ? String.fromCharCode(b) : '%' + hex(b);
@@ -29,6 +30,7 @@ function valuePath(task) {
 }
 
 const say = (kind, text) => make('p', 'say ' + kind, text);
+const sayError = async (reply, prefix = '') => say('bad', prefix + (reply.status === 401 ? 'Logged out. ' + logInAgain : await errorOf(reply)));
 const fact = (list, name, ...values) => list.append(make('dt', '', name), make('dd', '', null, ...values));
 const member = (name, note) => make('span', 'holder', null, make('b', '', name), ...(note ? [make('span', 'muted', ' ' + note)] : []));
 
@@ -37,7 +39,7 @@ const heldText = {local: 'owner or replica', hot: 'near-cache copy', stale: 'sta
 
 async function lookUp(task) {
   const reply = await fetch(`debug/key?group=${task.group}&key=${task.key}`, {cache: 'no-store'});
-  if (!reply.ok) { task.show(say('bad', (await reply.text()).slice(0, 300))); return; }
+  if (!reply.ok) { task.show(await sayError(reply)); return; }
   const doc = await reply.json(), list = make('dl'), [owner, ...next] = doc.owners;
   if (!task.box.isConnected) return; // the ring is no longer about this key
   Object.assign(ringView, {needle: doc.position, owners: doc.owners.map(m => m.name)});
@@ -93,35 +95,46 @@ async function getValue(task) {
   const path = valuePath(task);
   if (!path) { task.show(say('bad', 'A browser cannot request this key. Use: p2pcache get')); return; }
   const began = performance.now(), reply = await fetch(path, {cache: 'no-store', redirect: 'error'});
+  if (!reply.ok) { task.show(await sayError(reply)); return; }
   const {data, length} = await beginningOf(reply), took = performance.now() - began;
-  if (!reply.ok) { task.show(say('bad', `${reply.status}: ${new TextDecoder().decode(data.slice(0, 300))}`)); return; }
   const list = make('dl'), from = /;\s*detail="?([a-z]+)/.exec(reply.headers.get('Cache-Status') || '');
   // The reply for an object tells neither its source nor its life.
   if (from) fact(list, 'Source', originText[from[1]] || from[1], make('span', 'muted', ` in ${seconds(took / 1e3)}, measured in the browser`));
   fact(list, 'Value', bytes(length));
   if (from) fact(list, 'TTL', lifeLeft(Number(reply.headers.get('Gocache-Ttl') || 0) / 1e3));
-  const shown = make('pre');
-  shown.textContent = asText(data.slice(0, preview)) + (length > preview ? `\n… ${bytes(length - preview)} more` : '');
+  const shown = make('pre'), {text, used} = asText(data.slice(0, preview), length > preview) || asDump(data.slice(0, dumped));
+  const omitted = length - used;
+  shown.textContent = text + (omitted ? `\n… ${omitted.toLocaleString('en')} more ${omitted === 1 ? 'byte' : 'bytes'}` : '');
   shown.tabIndex = 0;
   task.show(list, shown);
 }
 
-// asText shows bytes as text where they are, and as a dump where not.
-function asText(data) {
+// asText returns bytes as text, and how many of them it has used; or null if they are not text.
+// If they are cut off, their last character may be incomplete.
+function asText(data, isCut) {
+  let text;
   try {
-    const text = new TextDecoder('utf-8', {fatal: true}).decode(data);
-    if (!/[\u0000-\u0008\u000e-\u001f]/.test(text)) return text.split('\n').map(line => line.split('\t').map(plain).join('\t')).join('\n');
-  } catch { /* not UTF-8 */ }
+    text = new TextDecoder('utf-8', {fatal: true, ignoreBOM: true}).decode(data, {stream: isCut});
+  } catch {
+    return null;
+  }
+  if (/[\u0000-\u0008\u000e-\u001f]/.test(text)) return null;
+  return {text: text.replace(/[^\n\t]+/g, plain), used: new TextEncoder().encode(text).length};
+}
+
+function asDump(data) {
   const lines = [];
-  for (let i = 0; i < Math.min(data.length, 512); i += 16) {
+  for (let i = 0; i < data.length; i += 16) {
     const row = [...data.slice(i, i + 16)];
     lines.push(i.toString(16).padStart(4, '0') + '  ' + row.map(hex).join(' ').padEnd(48) + ' ' + row.map(b => b > 31 && b < 127 ? String.fromCharCode(b) : '·').join(''));
   }
-  return lines.join('\n');
+  return {text: lines.join('\n'), used: data.length};
 }
 
 // askRemove asks with a button of its own, which neither a double click nor a held key can reach.
 function askRemove(task) {
+  // The empty key is valid, but an empty field is far more often a mistake.
+  if (!task.key) { task.show(say('bad', `Enter the key to remove. For the empty key itself, use: p2pcache rm GROUP ""`)); return; }
   if (!valuePath(task)) { task.show(say('bad', 'A browser cannot request this key. Use: p2pcache rm')); return; }
   const confirm = make('button', 'danger sure', 'Confirm remove'), cancel = make('button', '', 'Cancel');
   const answer = action => () => { $('remove').focus(); action(); };
@@ -136,8 +149,7 @@ async function removeKey(task) {
   task.show(make('p', 'muted', 'Removing…'));
   try {
     const reply = await fetch(valuePath(task), {method: 'DELETE', redirect: 'error'});
-    const text = (await reply.text()).slice(0, 300);
-    task.show(reply.ok ? say('good', 'Removed from all members.') : say('bad', `Failed to remove the key: HTTP status ${reply.status}: ${text}`));
+    task.show(reply.ok ? say('good', 'Removed from all members.') : await sayError(reply, 'Failed to remove the key. '));
   } catch {
     task.show(say('bad', 'This member is not responding. The key may not have been removed.'));
   }

@@ -9,7 +9,10 @@ const plain = text => String(text).replace(/[\u0000-\u001f\u007f-\u009f\u061c\u2
   c => c < '\u0100' ? '\\x' + c.charCodeAt(0).toString(16).padStart(2, '0') : '\\u' + c.charCodeAt(0).toString(16).padStart(4, '0'));
 
 // brief cuts off a text that another member has sent, which may have any length.
-const brief = (text, most = 1200) => text.length > most ? text.slice(0, most).toWellFormed() + '…' : text;
+const brief = (text, most = 1200) => text.length > most ? text.slice(0, most).replace(/[\ud800-\udbff]$/, '') + '…' : text;
+
+// errorOf returns the text of a reply that is not ok, as one line.
+const errorOf = async reply => `HTTP status ${reply.status}: ${brief((await reply.text()).replace(/\s*\n\s*/g, ' ').trim())}`;
 
 // make returns an element with a class, a text and children. A text never becomes markup.
 function make(tag, className, text, ...children) {
@@ -28,12 +31,55 @@ function draw(tag, attributes = {}, text) {
   return e;
 }
 
-// fill replaces the rows of a table, unless somebody uses or selects them at this moment.
-function fill(id, rows) {
-  const e = $(id), selection = getSelection();
-  if (e.contains(document.activeElement) || selection.type === 'Range' && selection.containsNode(e, true)) return;
-  e.replaceChildren(...rows);
+// keyed gives an element an identity for patch, which must cover all that its listeners use.
+const keyed = (e, ...identity) => Object.assign(e, {identity: JSON.stringify(identity)});
+
+// patch makes the children of parent look like wanted. It changes the nodes that are there, so that
+// the focus and the selection survive. Nodes without an identity are matched in their order.
+function patch(parent, wanted) {
+  const kindOf = node => node.nodeName + (node.identity || '');
+  const unused = Map.groupBy(parent.childNodes, kindOf);
+  const nodes = wanted.map(want => update(unused.get(kindOf(want))?.shift(), want));
+  for (const node of [...unused.values()].flat()) node.remove();
+  if (nodes.every((node, i) => node === parent.childNodes[i])) return;
+  // A node loses the focus and the selection if it moves, so the others move around it.
+  const inUse = nodes.find(n => n.contains(document.activeElement)) || nodes.find(n => n.contains(getSelection().anchorNode));
+  let next = parent.firstChild;
+  for (const node of nodes) {
+    if (node === next || node === inUse) next = node.nextSibling;
+    else parent.insertBefore(node, next);
+  }
 }
+
+// update returns node after making it look like want, or want if there is no node.
+function update(node, want) {
+  if (!node) return want;
+  if (node instanceof Text) {
+    updateText(node, want.data);
+    return node;
+  }
+  for (const name of node.getAttributeNames()) if (!want.hasAttribute(name)) node.removeAttribute(name);
+  for (const {name, value} of want.attributes) {
+    if (node.getAttribute(name) === value) continue;
+    if (name === 'style') node.style.cssText = value; // the page's policy forbids the attribute
+    else node.setAttribute(name, value);
+  }
+  patch(node, [...want.childNodes]);
+  return node;
+}
+
+// updateText replaces only the part that differs, such as the age before an error that is selected.
+function updateText(node, text) {
+  const old = node.data, most = Math.min(old.length, text.length);
+  if (old === text) return;
+  let head = 0, tail = 0;
+  while (head < most && old[head] === text[head]) head++;
+  while (head + tail < most && old.at(-1 - tail) === text.at(-1 - tail)) tail++;
+  node.replaceData(head, old.length - head - tail, text.slice(head, text.length - tail));
+}
+
+const fill = (id, children) => patch($(id), children);
+const setText = (id, text) => fill(id, [new Text(plain(text))]);
 
 // byName compares names as people do: node-4 comes before node-10.
 const byName = new Intl.Collator('en', {numeric: true}).compare;
@@ -43,7 +89,7 @@ function count(n) {
   if (n >= 1e6) return (n / 1e6).toFixed(n < 1e7 ? 2 : 1) + ' M';
   if (n >= 1e4) return (n / 1e3).toFixed(n < 1e5 ? 1 : 0) + ' k';
   if (n >= 10 || Number.isInteger(n)) return Math.round(n).toLocaleString('en');
-  return n < 0.05 ? '0' : n.toFixed(1);
+  return n < 0.1 ? String(Number(n.toPrecision(1))) : n.toFixed(1);
 }
 
 function bytes(n) {

@@ -9,7 +9,7 @@ const safeEvery = members => Math.max(1000, Math.min(members, mostAsked) * 160);
 const hotEvery = members => 10 * numbersEvery(members);
 
 const view = {
-  paused: false, self: '', skew: 0, answered: Date.now(), gone: false,
+  paused: false, self: '', skew: 0, answered: Date.now(), outage: null, failing: new Set(),
   ring: null, cluster: null, silent: new Map(), before: null, members: new Map(), groups: new Map(), elapsed: 0, differing: [],
   safe: null, recent: [],
 };
@@ -28,13 +28,12 @@ if (new URL(document.baseURI).password) location.replace(location.origin + locat
 // ask returns the JSON at a path of the node. It also learns how far the node's clock is ahead.
 async function ask(path, timeout) {
   const reply = await fetch(path, {cache: 'no-store', signal: AbortSignal.timeout(timeout)});
-  if (!reply.ok) throw new Error(`HTTP status ${reply.status}: ${(await reply.text()).slice(0, 200)}`, {cause: reply.status});
+  if (!reply.ok) throw new Error(await errorOf(reply), {cause: reply.status});
   const date = Date.parse(reply.headers.get('Date'));
   if (date && Math.abs(date - Date.now() - view.skew) > 1500) view.skew = date - Date.now();
   return reply.json();
 }
 
-const isGone = () => document.body.classList.contains('gone');
 const report = () => reportOf(view.cluster, view.safe?.doc);
 const nodeTime = () => Date.now() + view.skew;
 
@@ -131,7 +130,7 @@ function showCluster() {
 
 function showSelf(doc) {
   const me = doc.members.find(m => m.name === doc.self), stats = me && me.stats;
-  $('build').textContent = stats ? `· ${plain(stats.version)}, up ${duration(stats.uptime_seconds)}` + (stats.state === 'ready' ? '' : ' · ' + plain(stats.state)) : '';
+  setText('build', stats ? `· ${stats.version}, up ${duration(stats.uptime_seconds)}` + (stats.state === 'ready' ? '' : ' · ' + stats.state) : '');
   const names = [...view.groups.keys()].sort(byName), select = $('group');
   if ([...select.options].map(o => o.value).join('\n') === names.join('\n')) return;
   const chosen = select.value;
@@ -143,21 +142,21 @@ function showSelf(doc) {
 const eventState = {joined: 'good', draining: 'warn', left: 'wait', lost: 'bad'};
 
 function showEvents(events) {
-  const last = events.length ? events.at(-1).number : 0;
-  if (!events.length || last === view.event) return;
-  view.event = last;
-  $('events').replaceChildren(...events.toReversed().map(e => {
+  const lines = events.toReversed().map(e => {
     const time = make('time', '', clock(e.unix_ms - view.skew));
     time.dateTime = new Date(e.unix_ms).toISOString();
-    return make('li', '', null, time, make('b', '', e.member), pill(eventState[e.kind] || 'wait', e.kind === 'draining' ? 'leaving' : e.kind));
-  }));
+    const kind = pill(eventState[e.kind] || 'wait', e.kind === 'draining' ? 'leaving' : e.kind);
+    return keyed(make('li', '', null, time, named(e.member), kind), e.number, e.unix_ms);
+  });
+  fill('events', lines.length ? lines : [make('li', 'muted', 'None since this member started.')]);
 }
 
 async function askHealth() {
   view.ring = await ask('debug/ring', 4000);
   view.self = view.ring.self;
   view.answered = Date.now();
-  $('self').textContent = plain(view.self);
+  view.outage = null;
+  setText('self', view.self);
   document.body.classList.remove('gone');
   showHealth(view.ring, view.cluster, report(), view.silent, view.differing, nodeTime());
   showVerdict();
@@ -184,7 +183,7 @@ async function askNumbers() {
   showSlowWrites(doc);
   showSQLTotals(doc);
   showDatabases(doc);
-  if (view.ring && !isGone()) showHealth(view.ring, doc, report(), view.silent, view.differing, nodeTime());
+  if (view.ring && !view.outage) showHealth(view.ring, doc, report(), view.silent, view.differing, nodeTime());
   showEvents(doc.events);
   return numbersEvery(doc.members.length) - (Date.now() - asked);
 }
@@ -199,7 +198,7 @@ const verdictIsCurrent = grace => view.safe?.membership === membership() &&
 
 // showVerdict never leaves a yes standing that may be out of date. A no does no harm.
 function showVerdict() {
-  if (isGone()) showSafeUnknown('This member is not responding.');
+  if (view.outage) showSafeUnknown(view.outage.headline + '.');
   else if (view.paused) showSafeUnknown('The dashboard is paused.');
   else if (!view.ring || !view.safe || view.safe.doc.safe && !verdictIsCurrent(3000)) showSafeUnknown('Waiting for a response.');
   else showSafe(view.safe.doc, view.ring.members.length);
@@ -235,23 +234,32 @@ async function askGroups() {
 }
 
 // repeat asks again and again, as long as the page is looked at. An ask returns how long to wait.
-async function repeat(what, failed) {
+async function repeat(what, failed = () => {}) {
   let pause = 1000;
   if (!view.paused && !document.hidden) {
-    try { pause = await what(); } catch (e) { failed(e); }
+    try {
+      pause = await what();
+      view.failing.delete(what);
+    } catch (e) {
+      view.failing.add(what);
+      failed(e);
+    }
+    showLive();
   }
   setTimeout(repeat, Math.max(200, pause), what, failed);
 }
 
-function noAnswer(e) {
-  showGone(view.self, view.answered, adviceFor(e));
-  noVerdict();
+// showLive says "Live" only while every part of the page gets its data.
+function showLive() {
+  const text = view.paused ? 'Paused' : view.outage?.short || (view.failing.size ? 'Partly stale' : 'Live');
+  setText('pauseText', text);
+  $('pause').classList.toggle('live', text === 'Live');
 }
 
-// adviceFor explains an error of ask. Only a reload makes the browser ask for the password.
-function adviceFor(e) {
-  if (e.cause === 401) return 'The member requires authentication. Reload the page to log in.';
-  return e.cause ? e.message + '.' : 'Retrying every second.';
+function noAnswer(e) {
+  view.outage = outageOf(e, view.self || 'this member');
+  showGone(view.self, view.answered, view.outage);
+  noVerdict();
 }
 
 function noVerdict() {
@@ -262,7 +270,7 @@ function noVerdict() {
 $('pause').addEventListener('click', () => {
   view.paused = !view.paused;
   $('pause').setAttribute('aria-pressed', view.paused);
-  $('pauseText').textContent = view.paused ? 'Paused' : 'Live';
+  showLive();
   showVerdict();
 });
 document.addEventListener('visibilitychange', showVerdict); // a hidden page asks nothing
@@ -286,8 +294,8 @@ document.addEventListener('keydown', e => {
 });
 showNumbers();
 repeat(askHealth, noAnswer);
-repeat(askNumbers, () => {}); // askHealth tells of it
+repeat(askNumbers);
 repeat(askSafe, noVerdict);
-repeat(askHot, () => {});
-repeat(askSQL, () => {});
-repeat(askGroups, () => {});
+repeat(askHot);
+repeat(askSQL);
+repeat(askGroups);

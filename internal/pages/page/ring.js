@@ -43,6 +43,6 @@ function showRing(over = ringView.over) {
     const a = (ringView.needle - 0.25) * 2 * Math.PI;
     svg.append(draw('circle', {class: 'pin', cx: 78 * Math.cos(a), cy: 78 * Math.sin(a), r: 7}));
   }
-  $('ringNote').textContent = owner ? `${plain(owner.name)} owns ${percent(owner.share)} of the keys` : '';
+  setText('ringNote', owner ? `${owner.name} owns ${percent(owner.share)} of the keys` : '');
   $('ringText').textContent = 'The ring: ' + members.map(m => `${plain(m.name)} ${percent(m.share)}`).join(', ');
 }

@@ -26,7 +26,7 @@ function whatAStopCosts(doc, members) {
 
 function setSafe(state, text, items) {
   $('safe').dataset.state = state;
-  if ($('safeText').textContent !== text) $('safeText').textContent = text;
+  setText('safeText', text);
   setItems('safeWhy', items, 3);
 }
 

@@ -6,11 +6,6 @@ const sqlCachesOf = cluster => (cluster?.members || []).flatMap(m => (m.stats?.s
 const queriesOf = c => c.hits + c.misses + c.passed;
 const timeSaved = s => s < 60 ? seconds(s) : duration(s);
 
-// setText keeps a selection if the text has not changed.
-function setText(id, text) {
-  if ($(id).textContent !== plain(text)) $(id).textContent = plain(text);
-}
-
 // showSQLTotals shows what the caches of all members have counted since they were created.
 function showSQLTotals(cluster) {
   const caches = sqlCachesOf(cluster);
@@ -57,7 +52,7 @@ function showSQLHints(hints) {
 function showStatements(statements) {
   const hasSeveralCaches = new Set(statements.map(s => s.group)).size > 1;
   const rows = statements.map(s => {
-    const row = make('tr');
+    const row = keyed(make('tr'), s.group, s.sql);
     const notes = [hasSeveralCaches && `Cache: ${s.group}`, s.reason && `Not cached: ${s.reason}`].filter(Boolean);
     cell(row, 'why', sqlText(s.sql), ...notes.map(note => make('div', 'muted', brief(note))));
     cell(row, 'num some', count(queriesOf(s)));

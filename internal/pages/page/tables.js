@@ -38,13 +38,21 @@ function named(name, note) {
   return e;
 }
 
+// memberRow returns a row that highlights the member on the ring.
+function memberRow(name, className) {
+  const row = keyed(make('tr', className), name);
+  row.addEventListener('mouseenter', () => showRing(name));
+  row.addEventListener('mouseleave', () => showRing(''));
+  return row;
+}
+
 // showMembers lists the members and the lost ones. counted maps a member's name to what it has
 // counted lately.
 function showMembers(doc, report, silent, counted, elapsed, now) {
   const most = Math.max(...doc.members.map(m => m.share || 0), 1e-4);
   const inView = new Set(doc.view?.members);
   const rows = doc.members.map(m => {
-    const row = make('tr'), c = counted.get(m.name);
+    const row = memberRow(m.name), c = counted.get(m.name);
     const note = [m.http_addr, m.zone ? 'zone ' + m.zone : '', m.weight > 1 ? 'weight ' + m.weight : ''].filter(Boolean).join(' · ');
     cell(row, '', named(m.name, (m.name === doc.self ? 'this member · ' : '') + note));
     cell(row, '', pill(...stateOf(m, ownProblemsOf(report, m.name), silent, inView.has(m.name))));
@@ -58,12 +66,10 @@ function showMembers(doc, report, silent, counted, elapsed, now) {
     cell(row, 'num more', c ? count(c.entries) : '–');
     cell(row, 'more', c && c.budget ? bar(c.held / c.budget, bytes(c.held)) : '–');
     cell(row, 'num most', m.stats ? bytes(m.stats.memory_bytes) : '–');
-    row.addEventListener('mouseenter', () => showRing(m.name));
-    row.addEventListener('mouseleave', () => showRing(''));
     return {name: m.name, row};
   });
   for (const m of doc.lost || []) {
-    const row = make('tr', 'lost');
+    const row = memberRow(m.name, 'lost');
     cell(row, '', named(m.name, m.addr));
     cell(row, '', pill('bad', 'lost'));
     cell(row, 'why', `${duration((now - Date.parse(m.since)) / 1000)} ago: ${plain(m.reason)}`).colSpan = 10;
@@ -75,7 +81,7 @@ function showMembers(doc, report, silent, counted, elapsed, now) {
 // showGroups lists the groups. counted maps a group's name to what all members have counted lately.
 function showGroups(counted, elapsed) {
   const rows = [...counted].sort(([a], [b]) => byName(a, b)).map(([name, c]) => {
-    const row = make('tr');
+    const row = keyed(make('tr'), name);
     cell(row, '', named(name));
     cell(row, 'num', rate(c.total, elapsed));
     cell(row, 'num', ratio(idleTotals()?.groups.get(name) || c));
@@ -95,7 +101,7 @@ function showGroups(counted, elapsed) {
 // showDownloads lists the groups of objects. all has what each member has counted since it began.
 function showDownloads(counted, elapsed, all) {
   const rows = [...counted].filter(([, c]) => c.objects).sort(([a], [b]) => byName(a, b)).map(([name, c]) => {
-    const row = make('tr'), total = new Counters();
+    const row = keyed(make('tr'), name), total = new Counters();
     for (const m of all.values()) if (m.groups.has(name)) total.add(m.groups.get(name));
     cell(row, '', named(name));
     cell(row, 'num', elapsed ? bytes(c.sent / elapsed) : '–');
@@ -112,7 +118,7 @@ function showDownloads(counted, elapsed, all) {
 // showMisses lists the caches of package memo with the causes of their misses, the commonest first.
 function showMisses(counted, all) {
   const rows = [...counted].filter(([, c]) => c.misses.size).sort(([a], [b]) => byName(a, b)).map(([name]) => {
-    const row = make('tr'), total = new Counters();
+    const row = keyed(make('tr'), name), total = new Counters();
     for (const m of all.values()) if (m.groups.has(name)) total.add(m.groups.get(name));
     const causes = [...total.misses].filter(([, n]) => n > 0).sort(([, a], [, b]) => b - a);
     cell(row, '', named(name));
@@ -150,9 +156,9 @@ function hotKeyOf(k) {
 // showHot lists hot keys.
 function showHot(doc) {
   const rows = (keys, value) => keys.slice(0, keysShown).map(k => {
-    const row = make('tr');
+    const row = keyed(make('tr'), k.group, k.key, k.key_base64);
     cell(row, '', hotKeyOf(k));
-    cell(row, 'muted', make('span', 'name', k.group));
+    cell(row, 'muted', named(k.group));
     cell(row, 'num', value(k));
     return row;
   });
@@ -175,8 +181,8 @@ const differencesShown = 20;
 function showDifferences(groups) {
   const rows = groups.slice(0, differencesShown).flatMap(g => {
     const line = (set, settings) => {
-      const row = make('tr'), more = set.count - set.members.length;
-      cell(row, '', make('b', '', g.name));
+      const row = keyed(make('tr'), g.name), more = set.count - set.members.length;
+      cell(row, '', named(g.name));
       cell(row, '', plain(set.members.toSorted(byName).join(', ')) + (more ? ` and ${more} more` : ''));
       cell(row, '', settings);
       return row;
