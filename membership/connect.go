@@ -11,6 +11,7 @@ import (
 	"github.com/rs/zerolog"
 	"golang.org/x/time/rate"
 
+	"github.com/p2pcache/p2pcache/internal/clip"
 	"github.com/p2pcache/p2pcache/internal/tlsfault"
 	"github.com/p2pcache/p2pcache/membership/internal/filter"
 	"github.com/p2pcache/p2pcache/membership/internal/pb"
@@ -82,8 +83,7 @@ func (c *Cluster) connectTo(name string, r connectRequest) {
 	}
 	report := &pb.ReachReport{Name: []byte(c.Self().Name), Boot: r.boot, Number: r.number}
 	if err != nil {
-		text := err.Error()
-		report.Error = []byte(text[:min(len(text), maxCauseBytes)])
+		report.Error = []byte(clip.Text(err.Error(), maxCauseBytes))
 	}
 	c.sendNews(m, &pb.News{ReachReports: []*pb.ReachReport{report}})
 	if r.unanswered {

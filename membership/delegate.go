@@ -10,6 +10,7 @@ import (
 	"github.com/rs/zerolog"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/p2pcache/p2pcache/internal/clip"
 	"github.com/p2pcache/p2pcache/membership/internal/lag"
 	"github.com/p2pcache/p2pcache/membership/internal/pb"
 )
@@ -91,7 +92,7 @@ func (d *delegate) NotifyAlive(n *memberlist.Node) error {
 	}
 	if err != nil {
 		d.refused.Add(1)
-		name := m.Name[:min(len(m.Name), maxNameBytes)]
+		name := clip.Text(m.Name, maxNameBytes)
 		d.log.once(fmt.Sprintf("refused %q %x", name, m.Boot), logEvent{
 			level: zerolog.WarnLevel, text: "rejected a member", name: name, addr: m.GossipAddr, err: err,
 		})

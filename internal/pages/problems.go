@@ -5,8 +5,8 @@ import (
 	"maps"
 	"regexp"
 	"slices"
-	"strings"
 
+	"github.com/p2pcache/p2pcache/internal/clip"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -106,7 +106,7 @@ func shorten(text string) string {
 	if len(text) <= maxProblemBytes {
 		return text
 	}
-	return strings.ToValidUTF8(text[:maxProblemBytes-len(ellipsis)], "") + ellipsis
+	return clip.Text(text, maxProblemBytes-len(ellipsis)) + ellipsis
 }
 
 // problemsOf merges the problems of members. It applies the limits again, because it cannot rely on

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/rs/zerolog"
+
+	"github.com/p2pcache/p2pcache/internal/clip"
 )
 
 const (
@@ -38,7 +40,7 @@ func (l *ServerLog) Warn(log zerolog.Logger, addr, errText string) bool {
 	}
 	host, _, _ := net.SplitHostPort(addr) // empty for a Unix socket
 	if l.admit(line{host, advice}) {
-		log.Warn().Str("client", addr).Str("cause", errText[:min(len(errText), maxErrorBytes)]).
+		log.Warn().Str("client", addr).Str("cause", clip.Text(errText, maxErrorBytes)).
 			Msg("TLS handshake with a client failed: " + advice)
 	}
 	return true

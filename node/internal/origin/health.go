@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/clip"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 )
 
@@ -511,7 +512,7 @@ func errorText(err error) string {
 	if len(text) <= maxErrorBytes {
 		return text
 	}
-	text = strings.ToValidUTF8(text[:maxErrorBytes], "")
+	text = clip.Text(text, maxErrorBytes)
 	if word := strings.LastIndexByte(text, ' ') + 1; strings.Contains(text[word:], ":") {
 		text = text[:word]
 	}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/clip"
 	"github.com/p2pcache/p2pcache/transport/internal/auth"
 	"github.com/p2pcache/p2pcache/transport/internal/wire"
 )
@@ -71,7 +72,7 @@ func (s *Server) refuseMethod(w http.ResponseWriter, r *http.Request, t wire.Tar
 // writeError writes an error. Programs read its code in a header field, and people its text in the
 // body.
 func writeError(w http.ResponseWriter, r *http.Request, status int, resp *wire.Response) {
-	text := resp.Text[:min(len(resp.Text), wire.MaxErrorText)] + "\n"
+	text := clip.Text(resp.Text, wire.MaxErrorText) + "\n"
 	h := w.Header()
 	h.Set(wire.HeaderError, resp.Code.String())
 	h.Set("Content-Type", "text/plain; charset=utf-8")

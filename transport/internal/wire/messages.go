@@ -5,11 +5,11 @@ import (
 	"errors"
 	"math"
 	"slices"
-	"strings"
 	"time"
 
 	"google.golang.org/protobuf/encoding/protowire"
 
+	"github.com/p2pcache/p2pcache/internal/clip"
 	"github.com/p2pcache/p2pcache/internal/protofield"
 )
 
@@ -333,11 +333,8 @@ func AppendReply(b []byte, resp *Response) []byte {
 func appendReplyHead(b []byte, resp *Response, peer bool) []byte {
 	b = protofield.AppendNumber(b, replyCode, uint64(resp.Code))
 	if resp.Text != "" {
-		text := resp.Text
-		if room := min(MaxErrorText, maxFailure-len(cutCauses(resp.Causes))); len(text) > room {
-			text = strings.ToValidUTF8(text[:room], "")
-		}
-		b = protofield.AppendBytes(b, replyText, text)
+		room := min(MaxErrorText, maxFailure-len(cutCauses(resp.Causes)))
+		b = protofield.AppendBytes(b, replyText, clip.Text(resp.Text, room))
 	}
 	if resp.TTL > 0 {
 		b = protofield.AppendVarint(b, replyTTL, uint64(CeilMillis(resp.TTL)))

@@ -7,6 +7,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/p2pcache/p2pcache/internal/clip"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/objects"
 )
@@ -55,7 +56,7 @@ func (l loggingOrigin) logFor(group string) failureLog {
 	return func(ctx context.Context, key string, err error) error {
 		if failed(ctx, err) {
 			key, _ = objects.SplitQuery(key) // the query may be a signature
-			log.Warn().Str("group", group).Str("key", key[:min(len(key), maxLoggedKey)]).Err(err).Msg(failureMessage(err))
+			log.Warn().Str("group", group).Str("key", clip.Text(key, maxLoggedKey)).Err(err).Msg(failureMessage(err))
 		}
 		return err
 	}

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/p2pcache/p2pcache/internal/clip"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -81,5 +82,5 @@ func shorten(text string, limit int) string {
 	if len(text) <= limit {
 		return text
 	}
-	return strings.ToValidUTF8(text[:limit], "") + " (truncated)"
+	return clip.Text(text, limit) + " (truncated)"
 }
