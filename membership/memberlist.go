@@ -27,9 +27,14 @@ const (
 	// Members that object later are found by rejoinLoop.
 	gossipToDeadProbes = 20
 
-	// sentPacketBytes is the size up to which memberlist fills packets. Such packets pass any
-	// network without fragmentation. The longest announcement of a member takes 900 bytes.
-	sentPacketBytes = 1400
+	// sentPacketBytes is the size up to which packets are filled. With the headers of IPv6 and UDP,
+	// they fit IPv6's minimum MTU, so no overlay network drops or fragments them. The longest
+	// announcement of a member takes 900 bytes, and fits beside the longest label.
+	sentPacketBytes = 1280 - 40 - 8
+
+	// uncountedBytes is by how much memberlist exceeds its UDPBufferSize. It counts the label and
+	// the encryption, but neither its checksum, nor the length of a probe that has gossip added.
+	uncountedBytes = 5 + 2
 
 	// packetQueueDepth is how many packets may wait to be handled, at up to
 	// gossipnet.MaxPacketBytes each.
@@ -79,7 +84,7 @@ func (c *Cluster) memberlistConfig() *memberlist.Config {
 	l.DeadNodeReclaimTime = nameReclaimTime
 	l.GossipToTheDeadTime = gossipToDeadProbes * p.ProbeInterval
 	l.TCPTimeout = gossipnet.StreamTimeout
-	l.UDPBufferSize = sentPacketBytes - gossipnet.EnvelopeBytes
+	l.UDPBufferSize = sentPacketBytes - gossipnet.EnvelopeBytes - uncountedBytes
 	l.HandoffQueueDepth = packetQueueDepth
 	// Compression allocates 64 KiB for each packet, and most packets are probes of 50 bytes.
 	l.EnableCompression = false
