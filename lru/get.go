@@ -109,7 +109,7 @@ func (c *Cache) ReadMany(keys []string, e *Entry, each func(i int, ok bool)) {
 // ReadManyAt is like [Cache.ReadMany], but checks expiry against now instead of reading the clock
 // for each entry with a TTL. It may therefore return entries that have expired since now.
 func (c *Cache) ReadManyAt(now time.Time, keys []string, e *Entry, each func(i int, ok bool)) {
-	c.readMany(max(0, int64(now.Sub(c.epoch))), keys, e, each)
+	c.readMany(max(0, int64(c.clock.After(now.Sub(c.clock.Started())))), keys, e, each)
 }
 
 func (c *Cache) readMany(now int64, keys []string, e *Entry, each func(i int, ok bool)) {

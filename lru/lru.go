@@ -11,17 +11,19 @@ import (
 
 	"github.com/p2pcache/p2pcache/internal/changes"
 	"github.com/p2pcache/p2pcache/internal/cpu"
+	"github.com/p2pcache/p2pcache/internal/uptime"
 	"github.com/p2pcache/p2pcache/lru/internal/policy"
 )
 
 // A Cache maps keys to entries within a memory limit. Create one with [New]. It is safe for
 // concurrent use, and starts no goroutines, so it does not need to be closed.
 //
-// Expiry uses the monotonic clock, so changes of the system time do not affect it. Reads never
-// return an expired entry. Its memory is freed by later calls of Set, Stats and Len.
+// A TTL includes the time that the machine is suspended, and changes of the system time do not
+// affect it. Reads never return an expired entry. Its memory is freed by later calls of Set, Stats
+// and Len.
 type Cache struct {
-	epoch       time.Time // zero of the clock that records use
-	versionBase uint64    // versions are stored relative to it
+	clock       uptime.Clock // of the times in records
+	versionBase uint64       // versions are stored relative to it
 
 	resizing    sync.Mutex // held by Resize, which alone changes the limits; taken before all others
 	maxBytes    atomic.Int64
@@ -65,13 +67,13 @@ func New(config Config) (*Cache, error) {
 		return nil, err
 	}
 	c := &Cache{
-		epoch:          time.Now(),
 		versionBase:    uint64(time.Now().UnixNano()),
 		ignoreOverhead: config.IgnoreOverhead,
 		hotFillsFree:   config.HotFillsFree,
 		hotShare:       config.HotShare,
 		shards:         make([]*shard, shardsFor(config.MaxBytes)),
 	}
+	c.clock.Init()
 	c.reservations.init()
 	c.index.init(banksFor(config.MaxBytes))
 	c.setLimits(config.MaxBytes)
@@ -92,7 +94,7 @@ func portion(bytes int64, share float64) int64 {
 	return int64(min(float64(bytes)*share, 1<<62))
 }
 
-func (c *Cache) now() int64 { return int64(time.Since(c.epoch)) }
+func (c *Cache) now() int64 { return int64(c.clock.Now()) }
 
 // nowIfAnyTTL returns the time at which a record with this TTL is stored. It returns 0 as long as
 // no record ever had a TTL: the time has no effect then, and reading the clock is slow.

@@ -27,7 +27,7 @@ const (
 	flagLongKey
 	flagLongValue
 	flagExpires
-	flagLongExpiry // more than 2 years after Cache.epoch
+	flagLongExpiry // more than 2 years after the start of Cache.clock
 	flagVersion
 	flagLongVersion // more than a year before or after Cache.versionBase
 )

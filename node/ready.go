@@ -90,7 +90,7 @@ func (n *Node) checkNew(s authority.Status) error {
 	switch {
 	case s.IsSolitary && !isIsolated: // calls wait for its founding
 		return nil
-	case !isMistake && time.Since(n.started) >= readyAfter:
+	case !isMistake && time.Since(n.uptime.Started()) >= readyAfter:
 		return nil
 	case isIsolated:
 		return unready{p.Kind, errors.New(p.Message + "; " + p.Remedy)}

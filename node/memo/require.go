@@ -36,7 +36,7 @@ var (
 // [node.ErrNoQuorum]. If the member has lacked a quorum since the last call, a Get loads the value
 // instead of failing.
 func (t *Tags) Require(tag string, deadline time.Time) {
-	t.deadlines.set(tagDeadline{key: userTag(tag), at: max(deadline.Sub(t.store.Started), 0), called: time.Now()})
+	t.deadlines.set(tagDeadline{key: userTag(tag), at: max(t.store.Uptime.At(deadline), 0), called: time.Now()})
 }
 
 // tagDeadline is a call of Require.

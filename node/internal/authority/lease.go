@@ -118,8 +118,8 @@ func (n *Node) ServesFor() time.Duration {
 	return s.until - max(now, wall)
 }
 
-// Since is like time.Since, but adds a suspension of the machine that the state machine has yet to
-// notice. Deadlines that derive from ServesFor must use it.
+// Since is time.Since, for deadlines that derive from ServesFor. They are void if the machine was
+// suspended, so Since announces that on Config.Recheck until the state machine has noticed it.
 func (n *Node) Since(t time.Time) time.Duration {
 	s := n.standing.Load()
 	if s == nil || s.until == view.Forever {
@@ -127,7 +127,7 @@ func (n *Node) Since(t time.Time) time.Duration {
 	}
 	read := time.Now()
 	if gained := view.Time(read.UnixNano()-s.skew) - n.clock(read); gained > maxSkewChange {
-		return read.Sub(t) + gained
+		n.cfg.Recheck.Announce()
 	}
 	return read.Sub(t)
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/hashring"
 	"github.com/p2pcache/p2pcache/internal/changes"
+	"github.com/p2pcache/p2pcache/internal/uptime"
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/authority"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
@@ -33,7 +34,7 @@ type Store struct {
 	// Raw has all entries, including the hidden ones. Serve none of them without a Verdict.
 	Raw *lru.Cache
 
-	Started   time.Time // when the node started
+	Uptime    *uptime.Clock // of the node: see Now
 	Meter     *meter.Counters
 	Keys      *redact.Keys
 	Name      string             // of the group

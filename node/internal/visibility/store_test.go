@@ -9,6 +9,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"github.com/p2pcache/p2pcache/internal/uptime"
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/authority"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
@@ -24,7 +25,8 @@ import (
 func newStore(t *testing.T) (*visibility.Store, *hlc.Clock) {
 	t.Helper()
 	cache, _ := lru.New(lru.Config{MaxBytes: 1 << 20})
-	s, clock, keys := &visibility.Store{Started: time.Now(), Meter: new(meter.Counters)}, new(hlc.Clock), new(keystate.Table)
+	s, clock, keys := &visibility.Store{Uptime: new(uptime.Clock), Meter: new(meter.Counters)}, new(hlc.Clock), new(keystate.Table)
+	s.Uptime.Init()
 	s.Meter.Init("g", new(meter.TopKeys), s.SampleHit)
 	// Without goroutines, the entries of a removed prefix stay in the cache.
 	tasks := new(task.Scope)

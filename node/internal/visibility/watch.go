@@ -53,8 +53,9 @@ type Watch struct {
 // EnableWatches must be called before the first watch. It makes writes to the store slower.
 func (s *Store) EnableWatches() { s.changes = changes.Track(s.Raw) }
 
-// Now returns the time since the node started, which is the clock of all its watches.
-func (s *Store) Now() time.Duration { return s.Authority.Since(s.Started) }
+// Now returns the node's uptime, which is the clock of its watches, and of the TTLs of values that
+// are kept outside Raw.
+func (s *Store) Now() time.Duration { return s.Uptime.After(s.Authority.Since(s.Uptime.Started())) }
 
 // Moment is the state of a store at some time.
 type Moment struct {
