@@ -58,6 +58,10 @@ func hasAnswerOfOther(c *Cluster) bool {
 	return contested || c.table.hasMetOthers() || c.ownAddr.claimant.Load() != nil
 }
 
+// AwaitsReach reports whether this member has met others, and they have never reached it. That
+// lasts for a moment in each first join, and for ever if it advertises a wrong address.
+func (c *Cluster) AwaitsReach() bool { return !c.hasJoined.Load() && hasAnswerOfOther(c) }
+
 // maxContactAddrs limits the members that a firstContact tries.
 const maxContactAddrs = 4
 

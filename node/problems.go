@@ -176,13 +176,13 @@ func (n *Node) isolationProblem() (Problem, bool) {
 		return Problem{
 			Kind:     ProblemAddressLost,
 			Critical: true,
-			Message:  "this machine's IP address has changed, so other members cannot reach this member at " + n.httpAddr,
-			Remedy:   "restart this member so that it advertises the new address",
+			Message:  n.addressFault,
+			Remedy:   "restart this member so that it chooses its address again, or set " + n.cfg.nameOf("Advertise"),
 		}, true
 	default:
 	}
 	if n.cluster == nil || n.Self().GossipAddr == "" { // after SetPeers, gossip does not matter
-		return Problem{}, false
+		return n.admissionProblem()
 	}
 	isolation, isolated := n.cluster.Isolation()
 	p := Problem{Kind: ProblemNotJoined, Critical: isolation.Critical, Message: isolation.Cause, Remedy: isolation.Remedy}

@@ -8,21 +8,23 @@ import (
 
 	"github.com/p2pcache/p2pcache/node/internal/authority"
 	"github.com/p2pcache/p2pcache/node/internal/message"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
 )
 
 // Ready returns nil if the member should get traffic, and otherwise the reason why not. It is the
 // check behind /readyz?strict. It is fast, and does not use the network. A member that is not ready
 // still serves calls as well as it can.
 //
-// A new member is ready once it is in a cluster, or after 15 s without one. If it has no seed but
-// itself, it is ready at once. A member without a majority is ready, because it reads through.
-// Ready fails
+// A new member is ready once a cluster has admitted it, or after 15 s without one. If it has no
+// seed but itself, it is ready at once. A member without a majority is ready, because it reads
+// through. Ready fails
 //
 //   - from the start of [Node.Leave], and with [ErrClosed] once the node is closed;
 //   - if the member has never been in a cluster, and a seed rejects its Secret or Cluster, or a
 //     seed does not resolve and the member is no seed itself;
 //   - while the cluster has fewer members than [Config.MinMembers];
 //   - if the member has lost its name or its address;
+//   - if it is outside the cluster because the other members cannot reach its advertised address;
 //   - if it sees live members by gossip, but has been unable to send a request to any of them for
 //     a few seconds.
 func (n *Node) Ready() error {
@@ -47,7 +49,7 @@ func (n *Node) checkReady() error {
 	switch {
 	case s.Suspension != nil: // a rolling upgrade stops the old members only once this one is ready
 		return nil
-	case n.authority.IsInCluster():
+	case n.authority.Serves():
 		return nil
 	case s.MinMembers > 1 && (!s.HadLease || n.authority.LacksQuorum()):
 		return unready{ProblemNoQuorum, message.NoQuorum(n.authority.Err()).Err}
@@ -66,13 +68,13 @@ const joinsWithin = 8 * time.Second
 
 // checkMistakes returns an error if the member cannot take part in any cluster.
 func (n *Node) checkMistakes() error {
-	if n.cluster == nil || n.Self().GossipAddr == "" { // after SetPeers, gossip does not matter
-		return nil
-	}
 	p, _ := n.isolationProblem()
 	v := n.peers.View()
-	if p.Kind == ProblemAddressLost || v.NameTaken {
+	if p.Kind == ProblemAddressLost || v.NameTaken || n.isUnreachable(p, v) {
 		return unready{cmp.Or(p.Kind, ProblemNotJoined), errors.New(p.Message + "; " + p.Remedy)}
+	}
+	if n.cluster == nil || n.Self().GossipAddr == "" { // after SetPeers, gossip does not matter
+		return nil
 	}
 	if err := n.contact.err(v); err != nil {
 		return unready{ProblemUnreachable, err}
@@ -81,6 +83,20 @@ func (n *Node) checkMistakes() error {
 		return unready{ProblemNotJoined, errors.New("this member has not tried its seeds; use node.Start, or call Node.Join")}
 	}
 	return nil
+}
+
+// isUnreachable reports whether a problem keeps this member out of the cluster, because others
+// cannot reach it.
+func (n *Node) isUnreachable(p Problem, v *peers.View) bool {
+	switch {
+	case p.Kind != ProblemUnreachable:
+		return false
+	case n.authority.Serves() && len(v.Others) > 0: // a view does not need the gossip address
+		return false
+	case p.Critical: // nobody reaches the others either, and a running service must keep a member
+		return !n.authority.Status().HadLease
+	}
+	return true
 }
 
 // checkNew is Ready for a member that has never been in a cluster.

@@ -222,20 +222,49 @@ func TestReadyKeepsOneOfTwoDisconnectedMembers(t *testing.T) {
 	}
 }
 
-func TestReadyOfAJoinerOffTheRingDependsOnItsOwnRequests(t *testing.T) {
+// wantUnready checks the cause and the remedy that Ready names.
+func wantUnready(t *testing.T, n *node.Node, texts ...string) {
+	t.Helper()
+	for _, text := range texts {
+		if err := n.Ready(); err == nil || !strings.Contains(err.Error(), text) {
+			t.Errorf("Ready returns %v, want %q", err, text)
+		}
+	}
+}
+
+func TestAJoinerThatOthersCannotReachIsNeverReady(t *testing.T) {
 	for _, forwards := range []bool{false, true} {
 		simulate(t, func(t *testing.T, s simulation) {
 			fault := &requestFault{breaks: func(from, to netip.Addr) bool { return to == hostIP(3) || (from == hostIP(3) && !forwards) }}
 			fault.isOn.Store(true)
-			s.membersOn(2, fault.install)
+			others := s.membersOn(2, fault.install)
 			joiner := s.memberOn(3, fault.install)
 			joiner.Join(t.Context(), seedAt(1))
-			if forwards {
-				time.Sleep(10 * time.Second)
-			}
-			wantReadiness(t, forwards, 10*time.Second, joiner)
+			wantReadiness(t, false, 30*time.Second, joiner)
+			wantUnready(t, joiner, "cannot reach this member at 10.0.0.3:9999", "firewall")
+			wantReadiness(t, true, 0, others...)
+			fault.isOn.Store(false)
+			waitFor(t, "it is ready", func() bool { return joiner.Ready() == nil })
 		})
 	}
+}
+
+func TestAListedMemberThatOthersCannotReachIsNeverReady(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		fault := &requestFault{breaks: func(_, to netip.Addr) bool { return to == hostIP(3) }}
+		fault.isOn.Store(true)
+		var nodes []*node.Node
+		for host := 1; host <= 3; host++ {
+			nodes = append(nodes, s.memberOn(host, fault.install, withoutGossip))
+		}
+		setPeers(t, nodes)
+		time.Sleep(time.Second)
+		wantReadiness(t, false, 30*time.Second, nodes[2])
+		wantUnready(t, nodes[2], "cannot reach it at 10.0.0.3:9999", "firewall")
+		wantReadiness(t, true, 0, nodes[:2]...)
+		fault.isOn.Store(false)
+		waitFor(t, "it is ready", func() bool { return nodes[2].Ready() == nil })
+	})
 }
 
 func TestProblemsKeepAnInvalidSeedOfAMemberThatHasJoined(t *testing.T) {

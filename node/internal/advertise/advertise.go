@@ -4,7 +4,7 @@
 //	gossip.go     which address its gossip has behind a mapped port
 //	bindings.go   whether what others send there arrives
 //	route.go      which of the machine's addresses it is
-//	machine.go    whether the machine still has it, and by which name a static list knows it
+//	machine.go    whether it is still the right one, and by which name a static list knows it
 package advertise
 
 import (
@@ -78,12 +78,25 @@ func advertisedHost(cfg Config, bound string) (string, error) {
 		}
 		return cfg.Advertise, nil
 	}
-	for _, candidate := range []string{bound, Host(cfg.Gossip)} {
-		if ip := net.ParseIP(candidate); ip != nil && !ip.IsUnspecified() {
-			return candidate, nil
-		}
+	if ip := cfg.boundIP(bound); ip != "" {
+		return ip, nil
 	}
 	return cfg.ownAddress()
+}
+
+// boundIP returns the one IP that the listener binds, or else gossip. It is empty if they bind all.
+func (c Config) boundIP(listener string) string {
+	for _, candidate := range []string{listener, Host(c.Gossip)} {
+		if ip := net.ParseIP(candidate); ip != nil && !ip.IsUnspecified() {
+			return candidate
+		}
+	}
+	return ""
+}
+
+// choosesIP reports whether the settings leave the advertised IP to the machine's routes.
+func (c Config) choosesIP() bool {
+	return c.withGossipIP().Advertise == "" && c.boundIP(Host(c.Bound)) == ""
 }
 
 // GossipIP returns the IP at which others reach the node's gossip. Unless AdvertiseGossip has one,

@@ -2,6 +2,7 @@ package advertise
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"net/netip"
 	"slices"
@@ -27,21 +28,34 @@ func interfaceIPs(list Interfaces) (ips []netip.Addr) {
 	return ips
 }
 
-// watchEvery is the time between two looks at the machine's addresses.
-const watchEvery = 2 * time.Second
+const (
+	// watchEvery is the time between two looks at the machine's addresses.
+	watchEvery = 2 * time.Second
 
-// Watcher notices that a machine has another IP in place of the advertised one.
+	// misroutedLooks is how many looks in a row must find that the routes lead to another IP. The
+	// other members have that long to reach the advertised one, which may work as well.
+	misroutedLooks = 4
+)
+
+// Watcher notices that a node should advertise another IP of its machine, because
+//
+//   - that has replaced the advertised one, or
+//   - the node has chosen too early: the routes now lead to another IP, and the members that it has
+//     met have never reached it. An IP that they have reached is right, wherever the routes lead.
 type Watcher struct {
-	list       Interfaces
-	advertised netip.Addr
-	last       []netip.Addr // of the machine, when it last had the advertised one
+	cfg         Config
+	awaitsReach func() bool
+	advertised  netip.Addr
+	last        []netip.Addr // of the machine, when it last had the advertised one
+	misrouted   int          // see misroutedLooks
 }
 
 // Watch returns a Watcher for the IP of a host:port. It returns nil if that is loopback, or if the
-// machine does not have it, because it is translated or is that of a proxy.
-func Watch(addr string, list Interfaces) *Watcher {
+// machine does not have it, because it is translated or is that of a proxy. awaitsReach reports
+// whether the node has met other members, and they have never reached it.
+func Watch(cfg Config, addr string, awaitsReach func() bool) *Watcher {
 	advertised, _ := netip.ParseAddr(Host(addr))
-	w := &Watcher{list: list, advertised: advertised}
+	w := &Watcher{cfg: cfg, awaitsReach: awaitsReach, advertised: advertised}
 	w.last = w.candidates()
 	if !slices.Contains(w.last, advertised) {
 		return nil
@@ -49,29 +63,46 @@ func Watch(addr string, list Interfaces) *Watcher {
 	return w
 }
 
-// candidates returns the IPs of the machine that could be advertised instead.
+// candidates returns the IPs of the machine that could replace the advertised one.
 func (w *Watcher) candidates() []netip.Addr {
-	return slices.DeleteFunc(interfaceIPs(w.list), func(ip netip.Addr) bool {
-		return ip.Is4() != w.advertised.Is4() || !ip.IsGlobalUnicast()
-	})
+	return slices.DeleteFunc(w.cfg.routable(), func(ip netip.Addr) bool { return ip.Is4() != w.advertised.Is4() })
 }
 
-// Wait returns the old and the new IP once the advertised one is replaced, or false if ctx ends
-// first. If there is no new one, the network is down, and may come back as it was.
-func (w *Watcher) Wait(ctx context.Context) (was, is netip.Addr, replaced bool) {
-	for tick := time.Tick(watchEvery); ; {
-		select {
-		case <-tick:
-		case <-ctx.Done():
-			return was, is, false
+// Wait returns why the advertised IP is wrong, once it is. It returns false if ctx ends first.
+func (w *Watcher) Wait(ctx context.Context) (cause string, isWrong bool) {
+	for task.Sleep(ctx, watchEvery) {
+		if ip, ok := w.replacement(); ok {
+			return fmt.Sprintf("this machine's IP address has changed to %s", ip), true
 		}
-		now := w.candidates()
-		if slices.Contains(now, w.advertised) {
-			w.last = now
-		} else if i := slices.IndexFunc(now, func(ip netip.Addr) bool { return !slices.Contains(w.last, ip) }); i >= 0 {
-			return w.advertised, now[i], true
+		if ip, ok := w.betterChoice(ctx); ok {
+			return fmt.Sprintf("it chose that before the route to them was known, and should advertise %s", ip), true
 		}
 	}
+	return "", false
+}
+
+// replacement returns the new IP of a machine that has lost the advertised one. If there is no new
+// one, the network is down, and may come back as it was.
+func (w *Watcher) replacement() (_ netip.Addr, ok bool) {
+	now := w.candidates()
+	if slices.Contains(now, w.advertised) {
+		w.last = now
+	} else if i := slices.IndexFunc(now, func(ip netip.Addr) bool { return !slices.Contains(w.last, ip) }); i >= 0 {
+		return now[i], true
+	}
+	return netip.Addr{}, false
+}
+
+// betterChoice returns the IP that a node which has chosen too early would choose now.
+func (w *Watcher) betterChoice(ctx context.Context) (routed netip.Addr, ok bool) {
+	if w.cfg.choosesIP() && w.awaitsReach() {
+		routed = w.cfg.routedAddress(ctx)
+	}
+	w.misrouted++
+	if !routed.IsValid() || routed == w.advertised {
+		w.misrouted = 0
+	}
+	return routed, w.misrouted >= misroutedLooks
 }
 
 // resolveTimeout bounds the lookups of host names in FindSelf.

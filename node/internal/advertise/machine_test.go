@@ -1,7 +1,7 @@
 package advertise_test
 
 import (
-	"fmt"
+	"context"
 	"net"
 	"strings"
 	"testing"
@@ -32,14 +32,47 @@ func TestAnAddressIsReplacedOnlyIfThereIsANewOne(t *testing.T) {
 			}
 			return interfaces("172.16.0.1/24 10.9.0.1/24"), nil
 		}
-		if advertise.Watch("203.0.113.1:80", list) != nil {
+		cfg, never := advertise.Config{Interfaces: list}, func() bool { return false }
+		if advertise.Watch(cfg, "203.0.113.1:80", never) != nil {
 			t.Error("an address is watched that the machine does not have")
 		}
-		was, is, replaced := advertise.Watch("10.0.0.1:80", list).Wait(t.Context())
-		if got := fmt.Sprint(was, is, replaced, time.Since(began)); got != "10.0.0.1 10.9.0.1 true 2m0s" {
-			t.Error(got)
+		cause, _ := advertise.Watch(cfg, "10.0.0.1:80", never).Wait(t.Context())
+		if !strings.Contains(cause, "10.9.0.1") || time.Since(began) != 2*time.Minute {
+			t.Errorf("after %v: %s", time.Since(began), cause)
 		}
 	})
+}
+
+func TestOnlyAChosenAddressThatNobodyHasReachedFollowsTheRoutes(t *testing.T) {
+	const bridge, overlay = "172.18.0.3/16", " 10.1.0.1/24"
+	for name, test := range map[string]struct {
+		addrs       string
+		edit        func(*advertise.Config)
+		wasReached  bool
+		wantsChange bool
+	}{
+		"a new interface":     {addrs: bridge + "*" + overlay, wantsChange: true},
+		"a new default route": {addrs: bridge + overlay + "*", edit: func(c *advertise.Config) { c.Seeds = nil }, wantsChange: true},
+		"the same route":      {addrs: bridge + "* 10.2.0.1/24"},
+		"no route":            {addrs: bridge + " 10.2.0.1/24"},
+		"reached":             {addrs: bridge + "*" + overlay, wasReached: true},
+		"advertised":          {addrs: bridge + "*" + overlay, edit: func(c *advertise.Config) { c.Advertise = "172.18.0.3" }},
+		"bound":               {addrs: bridge + "*" + overlay, edit: func(c *advertise.Config) { c.Bound = "172.18.0.3:80" }},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			cfg := onMachine(test.addrs)
+			cfg.Seeds = []string{"10.1.0.2:7946"}
+			if test.edit != nil {
+				test.edit(&cfg)
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			cause, isWrong := advertise.Watch(cfg, "172.18.0.3:80", func() bool { return !test.wasReached }).Wait(ctx)
+			if isWrong != test.wantsChange || isWrong != strings.Contains(cause, "10.1.0.1") {
+				t.Errorf("%s: got %q, %v", name, cause, isWrong)
+			}
+		})
+	}
 }
 
 func TestANodeFindsItselfOnAListByItsIPAndPort(t *testing.T) {

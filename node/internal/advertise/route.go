@@ -1,6 +1,7 @@
 package advertise
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -8,48 +9,85 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
 // elsewhere has addresses that are reserved for documentation, so only a default route leads to
 // them. IPv4 is first, so that all members choose one family.
 var elsewhere = []netip.Addr{netip.MustParseAddr(someIP), netip.MustParseAddr("2001:db8::1")}
 
-// seedLookupTimeout bounds the lookups of the seeds' names.
-const seedLookupTimeout = 2 * time.Second
+const (
+	// seedLookupTimeout bounds the lookups of the seeds' names, and so the delay of a start.
+	seedLookupTimeout = 2 * time.Second
+
+	// seedLookupPause is the time between two lookups at the start, while no seed resolves. The
+	// name of a service may list its first member only once that runs.
+	seedLookupPause = 250 * time.Millisecond
+)
 
 // ownAddress returns the IP at which others reach a machine. Of several, that is the one from which
 // it reaches a seed, and else that of its default route. The others may be those of a bridge for
 // containers, a storage network or a load balancer.
 func (c Config) ownAddress() (string, error) {
-	own := slices.DeleteFunc(interfaceIPs(c.Interfaces), func(ip netip.Addr) bool { return !ip.IsGlobalUnicast() })
+	own := c.routable()
 	if len(own) < 2 {
 		return c.onlyAddress(own)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), seedLookupTimeout)
 	defer cancel()
-	for _, seed := range c.Seeds {
-		if source, ok := c.sourceFor(resolveSeed(ctx, seed), own); ok {
-			return source.String(), nil
-		}
+	source, anyResolves := c.sourceForSeeds(ctx, own)
+	for len(c.Seeds) > 0 && !anyResolves && task.Sleep(ctx, seedLookupPause) {
+		source, anyResolves = c.sourceForSeeds(ctx, own)
 	}
-	if source, ok := c.sourceFor(elsewhere, own); ok {
+	if source = cmp.Or(source, c.sourceFor(elsewhere, own)); source.IsValid() {
 		return source.String(), nil
 	}
 	return c.onlyAddress(own)
 }
 
-// sourceFor returns the one of own from which the machine reaches the first possible target.
-func (c Config) sourceFor(targets, own []netip.Addr) (_ netip.Addr, ok bool) {
+// routedAddress is ownAddress without its guesses, which would replace a right address by a wrong
+// one while a name server or an interface is down. It returns the zero Addr instead.
+func (c Config) routedAddress(ctx context.Context) netip.Addr {
+	if len(c.Seeds) == 0 {
+		return c.sourceFor(elsewhere, c.routable())
+	}
+	ctx, cancel := context.WithTimeout(ctx, seedLookupTimeout)
+	defer cancel()
+	source, _ := c.sourceForSeeds(ctx, c.routable())
+	return source
+}
+
+// routable returns the IPs of the machine that may be advertised.
+func (c Config) routable() []netip.Addr {
+	return slices.DeleteFunc(interfaceIPs(c.Interfaces), func(ip netip.Addr) bool { return !ip.IsGlobalUnicast() })
+}
+
+// sourceForSeeds is sourceFor with the seeds as targets.
+func (c Config) sourceForSeeds(ctx context.Context, own []netip.Addr) (source netip.Addr, anyResolves bool) {
+	for _, seed := range c.Seeds {
+		ips := resolveSeed(ctx, seed)
+		anyResolves = anyResolves || len(ips) > 0
+		if source = c.sourceFor(ips, own); source.IsValid() {
+			break
+		}
+	}
+	return source, anyResolves
+}
+
+// sourceFor returns the one of own from which the machine reaches the first possible target, or the
+// zero Addr.
+func (c Config) sourceFor(targets, own []netip.Addr) netip.Addr {
 	route := c.Route
 	if route == nil {
 		route = askKernel
 	}
 	for _, target := range targets {
 		if source := route(target); slices.Contains(own, source) {
-			return source, true
+			return source
 		}
 	}
-	return netip.Addr{}, false
+	return netip.Addr{}
 }
 
 // askKernel returns the IP from which the machine would send to another one, or the zero Addr.
