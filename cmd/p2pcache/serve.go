@@ -45,8 +45,8 @@ reads through: it caches nothing, and its writes and its Gets without an origin 
 a cluster by itself. A first start with seeds needs more than half of them, and each address of a DNS name is a seed.
 
 /readyz succeeds once the member serves clients, also without a majority. /readyz?strict also fails while a new member is joining
-(for at most 20 s, unless a seed rejects it or does not resolve), below --min-members, and on a member that has lost its majority
-and has a group without an origin.
+(for at most 20 s, unless a seed rejects it or does not resolve), while the other members cannot reach its advertised address,
+below --min-members, and on a member that has lost its majority and has a group without an origin.
 
 With --secret-file, the traffic between members, and that of commands with the secret, is encrypted with TLS 1.3 and needs no
 certificates. If a proxy blocks HTTP upgrades, nothing is sent, unless you set --encryption off. Only --tls-cert encrypts the
@@ -55,6 +55,9 @@ traffic of clients without the secret. Browsers and Prometheus always reach --ad
 When the member is ready, it prints one line to standard output: ready name=NAME listen=HOST:PORT gossip=IP:PORT. A NAME with
 spaces is quoted. If no seed has responded by then, the member reads through and keeps trying to join. Logs go to standard error.
 Under systemd with Type=notify or notify-reload, the member also reports readiness, reloads and shutdown through NOTIFY_SOCKET.
+
+If the machine's IP address changes, or the member has chosen a wrong one because its seeds or the route to them appeared after its
+start, it restarts within the same process, reads its configuration again, and prints a new ready line.
 
 If OTEL_EXPORTER_OTLP_ENDPOINT is set, loads are traced with OpenTelemetry, and the trace context is propagated to HTTP origins.
 OTEL_PROPAGATORS selects its format: tracecontext (the default), b3, b3multi, jaeger, xray, ottrace or none.

@@ -24,13 +24,23 @@ var errLeftAtOnce = errors.New("shutdown forced by a second signal; some entries
 
 // Run runs a node with the settings from load, until it is told to stop. It writes a line to out
 // when the node is ready, and logs to errOut. For each signal from reloads, it reads the settings
-// in args again.
+// in args again. It replaces a node that has lost its address by a new one.
 func Run(load func() (config.Settings, error), args []string, reloads <-chan os.Signal, out, errOut io.Writer) error {
 	// The reader of the log may exit, and that must not stop the node.
 	signal.Ignore(syscall.SIGPIPE)
 	stop := watchStopSignals()
 	defer stop.release()
 
+	err := runOnce(load, args, stop, reloads, out, errOut)
+	for errors.Is(err, errAddressLost) {
+		reread := func() (config.Settings, error) { return config.Read(args) }
+		err = runOnce(reread, args, stop, reloads, out, errOut)
+	}
+	return err
+}
+
+// runOnce is Run for one node.
+func runOnce(load func() (config.Settings, error), args []string, stop *stopSignals, reloads <-chan os.Signal, out, errOut io.Writer) error {
 	settings, err := interruptible(stop.ctx, 0, load)
 	if err != nil {
 		return unlessStopped(err)
@@ -45,7 +55,9 @@ func Run(load func() (config.Settings, error), args []string, reloads <-chan os.
 	server.args = args
 	server.stop = stop
 	err = server.run(reloads, out, errOut)
-	stop.release() // from now on a signal ends the process, in case close takes long
+	if !errors.Is(err, errAddressLost) {
+		stop.release() // from now on a signal ends the process, in case close takes long
+	}
 	server.close()
 	return err
 }
@@ -72,12 +84,14 @@ func (s *server) run(reloads <-chan os.Signal, out, errOut io.Writer) error {
 			s.log.Warn().Err(err).Msg(`failed to write the "ready" line to standard output`)
 		}
 	})
-	reason, ended := s.reloadUntilStopped(reloads)
-	s.logDraining(reason)
+	if isAddressLost := s.reloadUntilStopped(reloads); isAddressLost {
+		return s.leaveToRestart()
+	}
+	s.beginShutdown()
 	hideBar := showHandOver(errOut, s.node)
 	err := s.leave()
 	TryOutput(hideBar)
-	return errors.Join(ended, err)
+	return err
 }
 
 // start does all that comes before clients are served.
@@ -100,23 +114,38 @@ func (s *server) abandonStart(cause error) error {
 		return unlessStopped(cause)
 	}
 	if errors.Is(cause, errStopped) {
-		s.logDraining(s.stop.first.String())
+		s.beginShutdown()
 		return s.leave()
 	}
+	s.notify(stateStopping, statusLeaving)
 	return errors.Join(cause, s.leave())
 }
 
-func (s *server) logDraining(signal string) {
-	s.log.Info().Str("signal", signal).Stringer("limit", s.plan.DrainTimeout).Msg("shutting down gracefully; send the signal again to exit immediately")
+const statusLeaving = "handing off entries and leaving the cluster"
+
+// beginShutdown reports that a signal has arrived.
+func (s *server) beginShutdown() {
+	s.log.Info().Stringer("signal", s.stop.first).Stringer("limit", s.plan.DrainTimeout).
+		Msg("shutting down gracefully; send the signal again to exit immediately")
+	s.notify(stateStopping, statusLeaving)
 }
 
-// errAddressLost makes the process exit with an error, so that a supervisor restarts it.
-var errAddressLost = errors.New("the IP address of this machine has changed; restart the member so that it advertises the new address")
+// errAddressLost makes Run start a new node.
+var errAddressLost = errors.New("the member has lost its address")
+
+// leaveToRestart returns errAddressLost, unless the process must end. An exit would not do: a new
+// container may choose too early again. systemd is not told, because it would end the process.
+func (s *server) leaveToRestart() error {
+	s.log.Warn().Msg("restarting this member, so that it chooses its address again")
+	if err := s.leave(); err != nil || s.stop.ctx.Err() != nil {
+		return err
+	}
+	return errAddressLost
+}
 
 // reloadUntilStopped reloads the settings for each signal from reloads, and each request on the
-// reload socket, until the node has to stop. Then it returns the signal, or the error that was the
-// reason.
-func (s *server) reloadUntilStopped(reloads <-chan os.Signal) (reason string, wrong error) {
+// reload socket, until a signal stops the node, or it has lost its address.
+func (s *server) reloadUntilStopped(reloads <-chan os.Signal) (isAddressLost bool) {
 	originChecks := time.NewTicker(originCheckInterval)
 	defer originChecks.Stop()
 	for {
@@ -124,9 +153,9 @@ func (s *server) reloadUntilStopped(reloads <-chan os.Signal) (reason string, wr
 		case <-originChecks.C:
 			s.checkOrigins()
 		case <-s.stop.ctx.Done():
-			return s.stop.first.String(), nil
+			return false
 		case <-s.node.AddressLost():
-			return "none", errAddressLost
+			return true
 		case <-reloads:
 			s.reload()
 		case replies := <-s.reloadRequests:
@@ -139,7 +168,6 @@ func (s *server) reloadUntilStopped(reloads <-chan os.Signal) (reason string, wr
 // that, only the loss of entries without an origin is an error, which should stop a deploy.
 func (s *server) leave() error {
 	s.pages.SetUnready("draining")
-	s.notify(stateStopping, "handing off entries and leaving the cluster")
 	s.reloadSocket.close()
 	ctx, cancel := context.WithTimeout(context.Background(), s.plan.DrainTimeout)
 	defer cancel()
