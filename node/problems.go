@@ -185,11 +185,14 @@ func (n *Node) isolationProblem() (Problem, bool) {
 		return n.admissionProblem()
 	}
 	isolation, isolated := n.cluster.Isolation()
+	if !isolated {
+		return n.admissionProblem()
+	}
 	p := Problem{Kind: ProblemNotJoined, Critical: isolation.Critical, Message: isolation.Cause, Remedy: isolation.Remedy}
 	if isolation.Unreachable {
 		p.Kind = ProblemUnreachable
 	}
-	return p, isolated
+	return p, true
 }
 
 // quorumProblem describes the lack of a quorum.

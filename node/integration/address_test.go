@@ -81,3 +81,26 @@ func TestAnAddressThatWasChosenTooEarlyIsLost(t *testing.T) {
 		nodetest.WaitAgreed(t, second, third)
 	})
 }
+
+// Two clusters with one name and secret may merge if an address of one is reused by the other. The
+// members whose names are taken then stay clients of the winner.
+func TestMemberThatAnotherClusterCannotAdmitIsNotReady(t *testing.T) {
+	onSite(t, func(t *testing.T, c *site) {
+		publish(t, 1, 2, 3)
+		ours := c.cluster(3, withSeedName)
+		theirs := []*resident{
+			c.start(7, withSeeds(7), func(cfg *node.Config) { cfg.Name = "m1" }),
+			c.start(8, withSeeds(7), func(cfg *node.Config) { cfg.Name = "m2" }),
+		}
+		c.wantCluster(10*time.Second, theirs...)
+		crash(ours[2])
+		publish(t, 1, 2)
+		c.start(3, withSeeds(7))
+		time.Sleep(time.Minute)
+		mustSet(t, theirs[0].sessions, "theirs", "v")
+		_, err := ours[0].sessions.Get(t.Context(), "theirs")
+		if hasMerged := err == nil; hasMerged == (ours[0].Ready() == nil) {
+			t.Errorf("the clusters have merged: %v; Ready returns %v", hasMerged, ours[0].Ready())
+		}
+	})
+}
