@@ -45,7 +45,7 @@ reads through: it caches nothing, and its writes and its Gets without an origin 
 a cluster by itself. A first start with seeds needs more than half of them, and each address of a DNS name is a seed.
 
 /readyz succeeds once the member serves clients, also without a majority. /readyz?strict also fails while a new member is joining
-(for at most 20 s, unless a seed rejects it or does not resolve), while the other members cannot reach its advertised address,
+(for at most 15 s, unless a seed rejects it or does not resolve), while the other members cannot reach its advertised address,
 below --min-members, and on a member that has lost its majority and has a group without an origin.
 
 With --secret-file, the traffic between members, and that of commands with the secret, is encrypted with TLS 1.3 and needs no
