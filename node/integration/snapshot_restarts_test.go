@@ -180,6 +180,31 @@ func TestSnapshotDeploysCostNothingIfAMemberIsDownMeanwhile(t *testing.T) {
 	})
 }
 
+func TestSnapshotOfAMissingMemberIsNotTakenForAbsence(t *testing.T) {
+	for name, stop := range map[string]func(...*machine){"at once": stopApart, "in turn": stopInTurn} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T, s simulation) {
+				all, keys := s.machines(3, node.GroupConfig{Replicas: 2}), testKeys(20)
+				all[0].fill(keys)
+				stop(all...)
+				all[0].start(nil)
+				all[1].start(all[0])
+				time.Sleep(20 * time.Second)
+				for _, key := range append(keys, "never set") {
+					if _, err := all[0].g.Get(t.Context(), key); !errors.As(err, new(*node.UnreachableError)) {
+						t.Errorf("%s: got %v, want an UnreachableError", key, err)
+					}
+				}
+				all[0].fill([]string{"new"})
+				all[1].wantFound([]string{"new"}, 1)
+				all[2].start(all[0])
+				time.Sleep(2 * time.Second)
+				all[0].wantFound(append(keys, "never set"), len(keys))
+			})
+		})
+	}
+}
+
 // The first process of m0 ends just before the second ones of the others, and has never met them.
 // The values are set before all members are back.
 func TestSnapshotQuickRestartKeepsEarlySets(t *testing.T) {

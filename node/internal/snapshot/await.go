@@ -12,8 +12,8 @@ const (
 	patience = 8 * time.Second
 
 	// withheldFor is for how long after a group was made its keys are not taken for absent while
-	// the restore waits for other members. These may never return, and mayHave is also true for one
-	// in eight keys that were never saved, so it is much shorter than the default of MaxAge.
+	// the restore waits for other members. These may never return, and may have any key, so it is
+	// much shorter than the default of MaxAge.
 	withheldFor = time.Minute
 )
 
@@ -133,11 +133,14 @@ func (k *Keeper) MayHave(key string) bool {
 	return slices.ContainsFunc(k.restores.Load().list(), func(r *restore) bool { return r.mayHave(key) })
 }
 
-// Withholds reports whether a key may be among the entries of this member that are likely to be
-// restored soon. A restore that is stuck does not count, because only an operator can complete it.
+// Withholds reports whether a key may be among the entries that are likely to be restored soon:
+// this member's, or those of a member that is not back yet. A restore that is stuck does not count,
+// because only an operator can complete it.
 func (k *Keeper) Withholds(key string) bool {
 	return slices.ContainsFunc(k.restores.Load().list(), func(r *restore) bool {
 		isExpected := r.allAreIn.Load() || (!r.isParked() && time.Since(k.opened) < withheldFor)
-		return isExpected && !r.status.Load().IsStuck && r.mayHave(key)
+		status := r.status.Load()
+		lacksMembers := !r.finished.Load() && len(status.WaitingFor) > 0
+		return isExpected && !status.IsStuck && (lacksMembers || r.mayHave(key))
 	})
 }

@@ -253,6 +253,10 @@ func (r *restore) awaitMembers(ctx context.Context, k *Keeper) error {
 			n.cfg.Logger.Warn().Err(err).Str("group", k.Name).Int64("entries", r.section.Entries).Msg(says)
 		}
 	}
+	emptyFor := patience // a section without entries still tells that others may have some
+	if k.IsIrreplaceable {
+		emptyFor = withheldFor
+	}
 	for pause := firstPause; ; pause = n.backOff(ctx, pause) {
 		answers, err := r.askAll(ctx, false)
 		mayMeetOthers := !r.isParked() && !r.wasAlone() && time.Since(began) < meetWithin
@@ -262,7 +266,7 @@ func (r *restore) awaitMembers(ctx context.Context, k *Keeper) error {
 		r.showAnswers(ctx, err)
 		r.allAreIn.Store(err == nil) // a member may have gone since the last attempt
 		switch {
-		case r.section.Entries == 0 && (slices.ContainsFunc(answers, (*pb.Answer).GetWentOn) || time.Since(began) > patience):
+		case r.section.Entries == 0 && (slices.ContainsFunc(answers, (*pb.Answer).GetWentOn) || time.Since(began) > emptyFor):
 			return nil
 		case err == nil:
 			r.waitUntil.Store(now() + int64(patience+handoff.TimeFor(k.Store.Raw.MaxBytes())))

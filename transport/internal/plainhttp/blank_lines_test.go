@@ -51,7 +51,7 @@ func requestsIn(r io.Reader) (requests []string) {
 		if err != nil {
 			return requests
 		}
-		requests = append(requests, fmt.Sprint(request.Method, request.RequestURI, request.Header, body, request.Trailer))
+		requests = append(requests, fmt.Sprint(request.Method, request.RequestURI, request.Header, string(body), request.Trailer))
 	}
 }
 
