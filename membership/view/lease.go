@@ -86,10 +86,11 @@ func (n *Node) confirmedUntil() Time {
 	return n.Lease()
 }
 
-// Suspended reports that the clock may have stood still since the last input, as it does while a
-// machine is suspended. That ends the lease.
-func (n *Node) Suspended(now Time) {
+// Suspended reports that the clock may have stood still for a time since the last input, as it
+// does while a machine is suspended. That ends the lease.
+func (n *Node) Suspended(now Time, stood time.Duration) {
 	n.setClock(now)
+	n.Restored = n.Restored.olderBy(stood)
 	n.awake, n.voidUntil = now, now+1
 	if n.until != Forever {
 		n.until = min(n.until, now)

@@ -136,6 +136,15 @@ func (s simulation) over(_ int, cfg *node.Config) {
 	machineOf(cfg).Stood = func() time.Duration { return -time.Duration(jumped.Load()) }
 }
 
+// suspend lets time pass while the monotonic clock of a node stands still.
+func (s simulation) suspend(n *node.Node, d time.Duration) {
+	for range d / time.Second {
+		time.Sleep(time.Second)
+		jumped, _ := s.jumps.Load(n.Self().HTTPAddr)
+		jumped.(*atomic.Int64).Add(-int64(time.Second))
+	}
+}
+
 // wake makes a node find that it was paused for d until now.
 func (s simulation) wake(n *node.Node, d time.Duration) {
 	jumped, _ := s.jumps.Load(n.Self().HTTPAddr)

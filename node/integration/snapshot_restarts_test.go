@@ -82,7 +82,7 @@ func TestSnapshotValuesSetApartStayUnlessRemoved(t *testing.T) {
 }
 
 // a had left when b stopped, so b restores without it. No process of a's cluster still runs then.
-// b's clock is ahead, so a's later writes have lower versions than b's snapshot.
+// b's clock is ahead, so a's later writes have lower versions than b's snapshot. Then it stands.
 func TestSnapshotInvalidationsHoldWhenClustersRunInTurn(t *testing.T) {
 	isAhead := func(cfg *node.Config) { machineOf(cfg).ClockError = time.Minute }
 	for _, wrote := range []bool{true, false} {
@@ -103,6 +103,7 @@ func TestSnapshotInvalidationsHoldWhenClustersRunInTurn(t *testing.T) {
 			stopAll(a)
 			b.start(nil, isAhead)
 			time.Sleep(2 * time.Second)
+			s.suspend(b.Node, time.Minute)
 			for _, invalidates := range []bool{wrote, false} {
 				a.start(b)
 				time.Sleep(2 * time.Second)

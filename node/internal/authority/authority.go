@@ -198,7 +198,7 @@ func (n *Node) inputFor(do func(now view.Time)) []view.Message {
 	now := n.clock(read)
 	skew := read.UnixNano() - int64(now)
 	if skew-n.skew > int64(maxSkewChange) {
-		n.machine.Suspended(now)
+		n.machine.Suspended(now, time.Duration(skew-n.skew))
 		n.cfg.Suspended()
 		n.cfg.Recheck.Announce()
 	}
