@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -50,7 +51,7 @@ func (n *Node) answer(q *pb.Question) *pb.Answer {
 	all, stopped, restores := append([]*pb.Process{own}, before...), now()-q.StoppedNsAgo, n.restores[string(q.Group)]
 	a := &pb.Answer{
 		Restoring:  slices.ContainsFunc(restores, (*restore).isUnderWay),
-		Moving:     mayMove(k, restores),
+		Moving:     n.mayMove(k, restores),
 		WentOn:     own.Born < stopped,
 		Incomplete: own.ForgottenUntil > stopped, // the asker may not know that it needs that process
 	}
@@ -70,10 +71,11 @@ func (n *Node) answer(q *pb.Question) *pb.Answer {
 }
 
 // mayMove reports whether entries of a group may be about to move between members. k is nil if this
-// member lacks the group. It will get its share of them if its snapshot has the group.
-func mayMove(k *Keeper, restores []*restore) bool {
+// member lacks the group. It will get its share of them if its snapshot has the group, unless it
+// has run for so long that its program no longer seems to make that.
+func (n *Node) mayMove(k *Keeper, restores []*restore) bool {
 	if k == nil {
-		return len(restores) > 0
+		return len(restores) > 0 && time.Since(n.born) < patience
 	}
 	v := k.Store.Members.View()
 	return !v.IsListed() || v.HasEarlierPlacements() || slices.ContainsFunc(restores, (*restore).isMoving)
