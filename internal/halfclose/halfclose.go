@@ -12,17 +12,16 @@ import (
 	"time"
 )
 
-const (
-	// Patience is how long a request may take to begin its reply once its input has ended.
-	Patience = 30 * time.Second
+// Patience is how long a request may take to begin its reply once its input has ended.
+const Patience = 30 * time.Second
 
-	// MaxRequests is how many such requests may wait at a time. While an origin hangs, clients that
-	// time out and retry would otherwise use up the file descriptors.
-	MaxRequests = 1024
-)
+// One in connShare of a server's connections may wait like that. While an origin hangs, clients
+// that time out and retry would otherwise leave none for hits and probes.
+const connShare = 8
 
 // Requests has the requests of a server whose input has ended. It is safe for concurrent use.
 type Requests struct {
+	MaxConns int             // of the server
 	Stopping <-chan struct{} // closed when the server stops; may be nil
 	waiting  atomic.Int64
 }
@@ -43,7 +42,7 @@ func (q *Requests) Await(ctx context.Context, isReplying *atomic.Bool) {
 
 func (q *Requests) awaitPatiently(ctx context.Context) {
 	defer q.waiting.Add(-1)
-	if q.waiting.Add(1) > MaxRequests {
+	if q.waiting.Add(1) > int64(max(q.MaxConns/connShare, 1)) {
 		return
 	}
 	select {

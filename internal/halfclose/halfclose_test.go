@@ -11,11 +11,11 @@ import (
 
 func TestOnlySoManyRequestsWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var requests halfclose.Requests
+		requests := halfclose.Requests{MaxConns: 80}
 		for range 2 { // the first round must leave its places
 			ctx, cancel := context.WithCancel(t.Context())
 			var ended atomic.Int64
-			for range halfclose.MaxRequests + 3 {
+			for range 10 + 3 {
 				go func() {
 					requests.Await(ctx, new(atomic.Bool))
 					ended.Add(1)

@@ -45,7 +45,7 @@ func (s *server) startAdmin() error {
 	if err != nil {
 		return err
 	}
-	operator, halfClosed := s.holdUpgrades(s.pages.Operator()), new(halfclose.Requests)
+	operator, halfClosed := s.holdUpgrades(s.pages.Operator()), &halfclose.Requests{MaxConns: descriptors.Operators()}
 	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { halfClosed.Serve(operator, w, r) })
 	a := &adminServer{listener: l, http: http.Server{
 		Handler: handler, ReadTimeout: adminReadTimeout, MaxHeaderBytes: maxHeaderBytes(s.plan), ErrorLog: adminLog(s.log),
