@@ -133,7 +133,7 @@ func (g *Group) getFromPool(ctx context.Context, c *call, key string) (node.Valu
 // getInPlaceOfOwner has the Getter load a key that another member has failed to deliver.
 func (g *Group) getInPlaceOfOwner(ctx context.Context, c *call, key string) (node.Value, error) {
 	v, err := g.alone.get(ctx, key, g.aloneConfig)
-	if err != nil || c.hasRunAlone.Load() || !g.keeps {
+	if c.hasRunAlone.Load() || ctx.Err() != nil {
 		return v, err
 	}
 	// The shared load may be older than a write that only the owner has seen. The next one begins
