@@ -74,7 +74,11 @@ func (s *session) writeEach(ctx context.Context, keys []string, write func(conte
 		}
 		failed := errors.Join(errs[first:end]...)
 		if failed != nil && !time.Now().Before(deadline) {
-			return done, explainedError{s.timeoutError()}
+			err = s.timeoutError()
+			if end < len(keys) {
+				err = fmt.Errorf("%w; %d keys were not tried", err, len(keys)-end)
+			}
+			return done, explainedError{errors.Join(s.explain(ctx, errors.Join(errs[:first]...)), err)}
 		}
 	}
 	return done, s.explain(ctx, errors.Join(errs...))

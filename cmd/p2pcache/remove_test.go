@@ -9,7 +9,8 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/p2pcache/p2pcache/transport"
+	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
 func TestAListOfKeysIsRemoved(t *testing.T) {
@@ -76,22 +77,23 @@ func TestKeysAreRemovedAsTheyArrive(t *testing.T) {
 	}
 }
 
-// delayedWrites is a member that accepts each write when the function has returned.
-type delayedWrites func(context.Context)
-
-func (wait delayedWrites) MaxValueBytes(string) (int, bool) { return 1 << 10, true }
-
-func (wait delayedWrites) Serve(ctx context.Context, _ transport.Request) transport.Response {
-	wait(ctx)
-	return transport.Response{}
-}
-
-func serveWrites(t *testing.T, wait delayedWrites) (addr string) {
+// serveWrites starts a member that has the notes a and b, and takes each write after a wait.
+func serveWrites(t *testing.T, wait func(context.Context)) (addr string) {
 	t.Helper()
-	member := transport.NewServer(transport.ServerConfig{Handler: wait})
-	s := httptest.NewServer(member)
+	n := nodetest.Start(t, 1)
+	notes := nodetest.Group(t, n, "notes", node.GroupConfig{})[0]
+	for _, key := range []string{"a", "b"} {
+		if err := notes.Set(t.Context(), key, node.Value{}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method != http.MethodGet {
+			wait(r.Context())
+		}
+		n[0].Handler().ServeHTTP(struct{ http.ResponseWriter }{w}, r) // it cannot upgrade
+	}))
 	t.Cleanup(s.Close)
-	t.Cleanup(func() { member.Close() })
 	return s.Listener.Addr().String()
 }
 
@@ -121,7 +123,8 @@ func TestRemoveStopsAtAMemberThatDoesNotRespond(t *testing.T) {
 	})
 	args := []string{"rm", "notes", "--server", server, "--timeout", "50ms", "--json"}
 	r := p2p("", append(args, slices.Repeat([]string{"k"}, 2000)...)...)
-	if r.code != 1 || !strings.Contains(r.err, "no response from") || !strings.Contains(r.out, `"removed":0`) || arrived.Load() > 500 {
+	if r.code != 1 || !strings.Contains(r.err, "no response from") || !strings.Contains(r.err, "1872 keys were not tried") ||
+		!strings.Contains(r.out, `"removed":0`) || arrived.Load() > 500 {
 		t.Errorf("got %v after %d requests", r, arrived.Load())
 	}
 }
