@@ -21,8 +21,8 @@ func TestAMemberRestartsWithTheNewAddressOfItsMachine(t *testing.T) {
 		t.Fatal(err)
 	}
 	p, ready := run(t, exec.Command("unshare", slices.Concat(isolate, []string{
-		"sh", "-c", `ip link set lo up && ip address add 10.0.0.1/32 dev lo && exec "$0" "$@"`,
-		path, "serve", "--listen", ":9999", "--gossip", ":7946", "--insecure", "--group", "pages=1MiB",
+		"bash", "-c", `ip link set lo up && ip address add 10.0.0.1/32 dev lo && exec "$0" "$@" --config <(echo 'groups: {pages: 1MiB}')`,
+		path, "serve", "--listen", ":9999", "--gossip", ":7946", "--insecure",
 	})...))
 	p.awaitReady(ready)
 	change := exec.Command("nsenter", "--target", strconv.Itoa(p.cmd.Process.Pid), "--user", "--net", "--preserve-credentials",
@@ -30,6 +30,6 @@ func TestAMemberRestartsWithTheNewAddressOfItsMachine(t *testing.T) {
 	if out, err := change.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	p.awaitLogged("advertise=10.0.0.2:9999")
+	p.awaitLogged("advertise=10.0.0.2:9999 gossip=10.0.0.2:7946 groups=1")
 	p.terminate()
 }

@@ -57,7 +57,7 @@ spaces is quoted. If no seed has responded by then, the member reads through and
 Under systemd with Type=notify or notify-reload, the member also reports readiness, reloads and shutdown through NOTIFY_SOCKET.
 
 If the machine's IP address changes, or the member has chosen a wrong one because its seeds or the route to them appeared after its
-start, it restarts within the same process, reads its configuration again, and prints a new ready line.
+start, it restarts within the same process with the same settings, and prints a new ready line.
 
 If OTEL_EXPORTER_OTLP_ENDPOINT is set, loads are traced with OpenTelemetry, and the trace context is propagated to HTTP origins.
 OTEL_PROPAGATORS selects its format: tracecontext (the default), b3, b3multi, jaeger, xray, ottrace or none.

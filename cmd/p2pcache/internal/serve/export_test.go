@@ -68,7 +68,7 @@ func ReloadProblems(t *testing.T, args ...string) func() []node.Problem {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := newServer(settings, OpenLog(io.Discard, config.LogJSON))
+	s, err := newServerFor(settings, OpenLog(io.Discard, config.LogJSON))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -31,16 +31,6 @@ func Run(load func() (config.Settings, error), args []string, reloads <-chan os.
 	stop := watchStopSignals()
 	defer stop.release()
 
-	err := runOnce(load, args, stop, reloads, out, errOut)
-	for errors.Is(err, errAddressLost) {
-		reread := func() (config.Settings, error) { return config.Read(args) }
-		err = runOnce(reread, args, stop, reloads, out, errOut)
-	}
-	return err
-}
-
-// runOnce is Run for one node.
-func runOnce(load func() (config.Settings, error), args []string, stop *stopSignals, reloads <-chan os.Signal, out, errOut io.Writer) error {
 	settings, err := interruptible(stop.ctx, 0, load)
 	if err != nil {
 		return unlessStopped(err)
@@ -48,18 +38,23 @@ func runOnce(load func() (config.Settings, error), args []string, stop *stopSign
 	logs := openLog(errOut, settings.LogFormat, settings.LogLevel, settings.ProvisionalName())
 	logs.hold.begin()
 	defer logs.flush()
-	server, err := interruptible(stop.ctx, 0, func() (*server, error) { return newServer(settings, logs) })
-	if err != nil {
-		return unlessStopped(err)
+	prepare := func() (*server, error) { return newServerFor(settings, logs) }
+	for {
+		next, err := interruptible(stop.ctx, 0, prepare)
+		if err != nil {
+			return unlessStopped(err)
+		}
+		next.args = args
+		next.stop = stop
+		if err := next.run(reloads, out, errOut); !errors.Is(err, errAddressLost) {
+			stop.release() // from now on a signal ends the process, in case close takes long
+			next.close()
+			return err
+		}
+		next.close()
+		// The files are not read again: one may be a pipe, or have become invalid.
+		prepare = func() (*server, error) { return newServer(next.plan, logs) }
 	}
-	server.args = args
-	server.stop = stop
-	err = server.run(reloads, out, errOut)
-	if !errors.Is(err, errAddressLost) {
-		stop.release() // from now on a signal ends the process, in case close takes long
-	}
-	server.close()
-	return err
 }
 
 // unlessStopped returns nil if err is only the result of a signal, and err otherwise.
@@ -137,8 +132,12 @@ var errAddressLost = errors.New("the member has lost its address")
 // container may choose too early again. systemd is not told, because it would end the process.
 func (s *server) leaveToRestart() error {
 	s.log.Warn().Msg("restarting this member, so that it chooses its address again")
-	if err := s.leave(); err != nil || s.stop.ctx.Err() != nil {
+	err := s.leave()
+	if s.stop.ctx.Err() != nil {
 		return err
+	}
+	if err != nil {
+		s.log.Error().Err(err).Msg("graceful shutdown failed; restarting nevertheless")
 	}
 	return errAddressLost
 }

@@ -88,14 +88,18 @@ type server struct {
 	tlsContent [sha256.Size]byte // of the TLS files when the settings were last read
 }
 
-// newServer checks the settings. It starts nothing.
-func newServer(s config.Settings, logs *nodeLog) (*server, error) {
-	logger := logs.Logger
-	p, err := s.Plan(logger)
-	p.WarnAboutSecrets(logger) // even if something else is wrong
+// newServerFor checks the settings. It starts nothing.
+func newServerFor(s config.Settings, logs *nodeLog) (*server, error) {
+	p, err := s.Plan(logs.Logger)
+	p.WarnAboutSecrets(logs.Logger) // even if something else is wrong
 	if err != nil {
 		return nil, err
 	}
+	return newServer(p, logs)
+}
+
+func newServer(p config.Plan, logs *nodeLog) (*server, error) {
+	logger := logs.Logger
 	keys, err := pageKeys(p)
 	if err != nil {
 		return nil, err
