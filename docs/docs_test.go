@@ -153,7 +153,7 @@ func checkLink(t *testing.T, from, path, anchor string) {
 var (
 	// required matches the modules that this module needs itself. The others are marked as
 	// indirect.
-	required = regexp.MustCompile(`(?m)^\t(\S+) v\S+$`)
+	required = regexp.MustCompile(`(?m)^\t(\S+) v\S+(.*)$`)
 	version  = regexp.MustCompile(`/v\d+$`)
 	named    = regexp.MustCompile(`[\w-]+(?:\.[\w-]+)*(?:/[\w-]+)+`)
 )
@@ -176,7 +176,7 @@ func TestEachDependencyHasItsReason(t *testing.T) {
 	}
 	for _, match := range required.FindAllStringSubmatch(requirements(t), -1) {
 		path := strings.TrimPrefix(version.ReplaceAllString(match[1], ""), "github.com/")
-		if strings.HasPrefix(path, "p2pcache/") {
+		if strings.HasPrefix(path, "p2pcache/") || match[2] == " // indirect" {
 			continue
 		}
 		found := false

@@ -43,7 +43,7 @@ type Group struct {
 	// See fallback.go.
 	alone      privateGroup  // loads, and asks nobody
 	fetched    privateGroup  // gets values from peers that a PeerPicker names
-	checked    checkedCache  // what was loaded in place of another member
+	checked    *checkedCache // what was loaded in place of another member
 	leasedView atomic.Uint64 // the view that noteView has last seen; 0 if there was no lease
 
 	pickerOnce sync.Once
@@ -69,7 +69,7 @@ func NewGroup(name string, cacheBytes int64, getter Getter) *Group {
 	if hook := startHook.Load(); hook != nil {
 		startServer.Do(*hook)
 	}
-	g := &Group{name: name, getter: getter, cacheBytes: cacheBytes, keeps: cacheBytes > 0}
+	g := &Group{name: name, getter: getter, cacheBytes: cacheBytes, keeps: cacheBytes > 0, checked: new(checkedCache)}
 	register(g)
 	if hook := groupHook.Load(); hook != nil {
 		(*hook)(g)
