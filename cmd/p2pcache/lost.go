@@ -29,7 +29,8 @@ const forgetHelp = `Declare that a lost member will not return, on all members. 
 listed again.
 
 Members without a majority also stop waiting for NAME. Once all missing members are forgotten, the survivors form a cluster again,
-with gossip or with --peers. "p2pcache members" shows whom they wait for. They drop the entries that may have missed writes.
+with gossip or with --peers. "p2pcache members" shows whom they wait for. Survivors that were half of the cluster keep their
+entries without an origin. Fewer drop them, unless they run with --unclean-recovery.
 
 WARNING: first make sure that NAME is stopped, or its host is off. The members take your word as evidence of its death. If it is only
 cut off and still serves, there are two clusters: reads may be stale, a lock may be taken twice, and one side's writes are lost
