@@ -202,7 +202,7 @@ func (p *process) suspend(d time.Duration) {
 	p.w.after(d, func() {
 		p.offset -= time.Duration(float64(d) * p.rate)
 		p.isSuspended = false
-		p.held = slices.Insert(p.held, 0, p.node.Suspended)
+		p.held = slices.Insert(p.held, 0, func(now view.Time) { p.node.Suspended(now, d) })
 		p.resume()
 	})
 }
