@@ -35,7 +35,7 @@ var (
 	ofTracing = names(exporterPrefix + `(PROTOCOL|HEADERS|TIMEOUT|COMPRESSION|INSECURE|CERTIFICATE|CLIENT_\w+)|` +
 		`OTEL_(PROPAGATORS|TRACES_SAMPLER\w*|BSP_\w+)|` + limits.String())
 
-	// unsupported matches those for metrics, logs, other exporters, and the SDK's own configuration.
+	// unsupported matches those for metrics, logs, other exporters, and the SDK's configuration.
 	unsupported = names(`OTEL_(METRICS?|LOGS?|LOGRECORD|BLRP|CONFIG|EXPERIMENTAL|SEMCONV)_\w+|OTEL_ENTITIES|` +
 		`OTEL_EXPORTER_(ZIPKIN|JAEGER|PROMETHEUS|OTLP_(METRICS?|LOGS|SPAN))_\w+`)
 )
