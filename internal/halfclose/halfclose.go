@@ -2,7 +2,7 @@
 //
 // Tools such as socat and "nc -N" close their sending side, and then wait for the reply: see RFC
 // 9112, section 9.6. Until a server writes, it cannot tell them from a client that has gone. So it
-// goes on with such requests, but with a limited number, and for a limited time.
+// keeps serving such requests, but only a limited number, and for a limited time.
 package halfclose
 
 import (

@@ -1,5 +1,5 @@
 // Package uptime is the clock of TTLs. Like Go's monotonic clock, it ignores changes of the system
-// time. Unlike that clock on Linux and macOS, it goes on while the machine is suspended.
+// time. Unlike that clock on Linux and macOS, it advances while the machine is suspended.
 package uptime
 
 import (

@@ -40,7 +40,8 @@ func (c Config) ownAddress() (string, error) {
 	for len(c.Seeds) > 0 && !anyResolves && task.Sleep(ctx, seedLookupPause) {
 		source, anyResolves = c.sourceForSeeds(ctx, own)
 	}
-	if source = cmp.Or(source, c.sourceFor(elsewhere, own)); source.IsValid() {
+	source = cmp.Or(source, c.sourceFor(elsewhere, own))
+	if source.IsValid() {
 		return source.String(), nil
 	}
 	return c.onlyAddress(own)
@@ -68,7 +69,8 @@ func (c Config) sourceForSeeds(ctx context.Context, own []netip.Addr) (source ne
 	for _, seed := range c.Seeds {
 		ips := resolveSeed(ctx, seed)
 		anyResolves = anyResolves || len(ips) > 0
-		if source = c.sourceFor(ips, own); source.IsValid() {
+		source = c.sourceFor(ips, own)
+		if source.IsValid() {
 			break
 		}
 	}

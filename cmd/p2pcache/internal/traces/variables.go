@@ -59,7 +59,8 @@ func setVariables(pattern *regexp.Regexp) (found []string) {
 // listIn returns the distinct entries of a variable, in lower case.
 func listIn(name string) (list []string) {
 	for entry := range strings.SplitSeq(strings.ToLower(variable(name)), ",") {
-		if entry = strings.TrimSpace(entry); entry != "" && !slices.Contains(list, entry) {
+		entry = strings.TrimSpace(entry)
+		if entry != "" && !slices.Contains(list, entry) {
 			list = append(list, entry)
 		}
 	}
@@ -153,7 +154,8 @@ func checkValues(warn func(error)) {
 
 // exporterOption returns the variable that decides an option of the exporter, and its value.
 func exporterOption(option string) (name, value string) {
-	if name = "OTEL_EXPORTER_OTLP_TRACES_" + option; variable(name) == "" {
+	name = "OTEL_EXPORTER_OTLP_TRACES_" + option
+	if variable(name) == "" {
 		name = "OTEL_EXPORTER_OTLP_" + option
 	}
 	return name, variable(name)
