@@ -65,7 +65,7 @@ func groupOperations(n *node.Node, s RowSetup) (operations, error) {
 	})
 	return operations{
 		groupGet: func(ctx context.Context, ids []int) error {
-			value, err := g.GetString(ctx, keyName(ids[0]))
+			value, err := getWithoutCopy(ctx, g, keyName(ids[0]))
 			return checkRow(ids[0], value, err)
 		},
 		groupGetMany: func(ctx context.Context, ids []int) error {
