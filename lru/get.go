@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/uptime"
 	"github.com/p2pcache/p2pcache/lru/internal/policy"
 )
 
@@ -26,7 +27,12 @@ func (c *Cache) Get(key string) (e Entry, ok bool) {
 
 // Read is like [Cache.Get], but fills in the caller's Entry, which is faster than returning one. If
 // Read returns false, the content of e is undefined.
-func (c *Cache) Read(key string, e *Entry) bool { return c.read(c.index.hash(key), key, e, 0) }
+func (c *Cache) Read(key string, e *Entry) bool { return c.ReadAt(new(uptime.Instant), key, e) }
+
+// ReadAt is like [Cache.Read], for callers in this module that also need the time.
+func (c *Cache) ReadAt(now *uptime.Instant, key string, e *Entry) bool {
+	return c.read(c.index.hash(key), key, e, now)
+}
 
 // Peek is like [Cache.Get], but does not count as a use of the entry, so it does not affect
 // eviction.
@@ -36,8 +42,7 @@ func (c *Cache) Peek(key string) (e Entry, ok bool) {
 	return e, ok
 }
 
-// read is Read for a key whose hash is known. now is the time of the cache's clock, or 0 if the
-// caller has not read it.
+// read is ReadAt for a key whose hash is known.
 //
 // It handles the most frequent case itself: the record is the first candidate in its home bucket,
 // and has a short key and no mark. Most of its time, it waits for memory. Every instruction counts
@@ -46,7 +51,7 @@ func (c *Cache) Peek(key string) (e Entry, ok bool) {
 // Huge pages, larger banks, emptier tables, and records that do not straddle cache lines gain next
 // to nothing. A hash function of our own for short keys gains 0 to 7 %, depending on the processor,
 // but would have to withstand chosen keys.
-func (c *Cache) read(hash uint64, key string, e *Entry, now int64) bool {
+func (c *Cache) read(hash uint64, key string, e *Entry, now *uptime.Instant) bool {
 	x, tag := &c.index, hash>>tagShift
 	b := x.bank(hash).home(tag)
 	control := b.control.Load()
@@ -85,10 +90,8 @@ func (c *Cache) read(hash uint64, key string, e *Entry, now int64) bool {
 		return c.readRecord(hash, word, s, recordRef{ch, ch.headerAt(s.off())}, e)
 	}
 	if start.flags()&flagExpires != 0 {
-		if now == 0 {
-			now = c.now()
-		}
-		if e.TTL = time.Duration(ch.shortExpiry(at) - now); e.TTL <= 0 {
+		e.TTL = time.Duration(ch.shortExpiry(at)) - c.clock.After(now.Since(c.clock.Started()))
+		if e.TTL <= 0 {
 			return false
 		}
 	}
@@ -102,17 +105,14 @@ func (c *Cache) read(hash uint64, key string, e *Entry, now int64) bool {
 // each with the key's index and whether it was found. It is faster than separate Reads, because it
 // prefetches the memory for many keys at once. No lock is held while each runs, so it may call any
 // method.
+//
+// The batch reads the clock once, so it may return entries that expire during the call.
 func (c *Cache) ReadMany(keys []string, e *Entry, each func(i int, ok bool)) {
-	c.readMany(0, keys, e, each)
+	c.ReadManyAt(new(uptime.Instant), keys, e, each)
 }
 
-// ReadManyAt is like [Cache.ReadMany], but checks expiry against now instead of reading the clock
-// for each entry with a TTL. It may therefore return entries that have expired since now.
-func (c *Cache) ReadManyAt(now time.Time, keys []string, e *Entry, each func(i int, ok bool)) {
-	c.readMany(max(0, int64(c.clock.After(now.Sub(c.clock.Started())))), keys, e, each)
-}
-
-func (c *Cache) readMany(now int64, keys []string, e *Entry, each func(i int, ok bool)) {
+// ReadManyAt is like [Cache.ReadMany], for callers in this module that also need the time.
+func (c *Cache) ReadManyAt(now *uptime.Instant, keys []string, e *Entry, each func(i int, ok bool)) {
 	var hashes [prefetchKeys]uint64
 	for i, key := range keys {
 		if i%prefetchKeys == 0 {

@@ -51,7 +51,7 @@ func TestReadManySkipsConcurrentlyRemovedKeys(t *testing.T) {
 	})
 }
 
-func TestReadManyAtCountsTTLsFromItsTime(t *testing.T) {
+func TestReadManyCountsTTLsFromItsTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCache(t, lru.Config{})
 		set(c, "expired", lru.Entry{TTL: time.Minute})
@@ -60,7 +60,7 @@ func TestReadManyAtCountsTTLsFromItsTime(t *testing.T) {
 		<-time.After(time.Minute)
 		var e lru.Entry
 		var found []time.Duration
-		c.ReadManyAt(time.Now(), []string{"expired", "plain", "versioned"}, &e, func(_ int, ok bool) {
+		c.ReadMany([]string{"expired", "plain", "versioned"}, &e, func(_ int, ok bool) {
 			if ok {
 				found = append(found, e.TTL)
 			}

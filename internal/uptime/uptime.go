@@ -8,10 +8,10 @@ import (
 	"time"
 )
 
-// checkEvery is how often a Clock in use asks the kernel for suspends, which takes system calls. A
+// CheckEvery is how often a Clock in use asks the kernel for suspends, which takes system calls. A
 // suspend cannot hide between two checks: the monotonic clock runs for longer than this while the
 // kernel stops and starts the devices, and no process runs meanwhile.
-const checkEvery = time.Millisecond
+const CheckEvery = time.Millisecond
 
 // Clock measures the time since its Init. Its other methods may be called concurrently, and take no
 // lock.
@@ -30,6 +30,23 @@ type Clock struct {
 func (c *Clock) Init() {
 	c.started = time.Now()
 	c.before = suspendedAtMost() + time.Duration(simulated.Load())
+}
+
+// Instant is a reading of the monotonic clock that several checks share, because each read takes as
+// long as a cache hit. The zero value reads the clock at its first use.
+type Instant struct {
+	base    time.Time
+	elapsed time.Duration // since base
+	isRead  bool
+}
+
+// Since is time.Since, as of the instant.
+func (i *Instant) Since(t time.Time) time.Duration {
+	if i.isRead {
+		return i.elapsed + i.base.Sub(t)
+	}
+	*i = Instant{base: t, elapsed: time.Since(t), isRead: true}
+	return i.elapsed
 }
 
 // Started returns when Init was called.
@@ -73,7 +90,7 @@ func (c *Clock) check() {
 		raise(&c.resumed, running)
 		raise(&c.suspended, suspended)
 	}
-	c.due.Store(running + int64(checkEvery))
+	c.due.Store(running + int64(CheckEvery))
 }
 
 func raise(highest *atomic.Int64, to int64) {
@@ -104,5 +121,5 @@ var simulated atomic.Int64
 // real one, it takes some monotonic time. It is for tests that do not run in parallel with others.
 func SimulateSuspend(d time.Duration) {
 	simulated.Add(int64(d))
-	time.Sleep(checkEvery)
+	time.Sleep(CheckEvery)
 }

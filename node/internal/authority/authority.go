@@ -77,6 +77,7 @@ type Node struct {
 	started time.Time
 
 	standing    atomic.Pointer[standing]
+	wallDue     atomic.Int64 // when wasSuspended next reads the wall clock
 	isStopped   atomic.Bool
 	hasWritten  atomic.Bool // see view.Progress.Wrote
 	writes      atomic.Pointer[cohort]
@@ -213,8 +214,11 @@ func (n *Node) inputFor(do func(now view.Time)) []view.Message {
 }
 
 // clock converts a reading of time.Now to the clock of the state machine.
-func (n *Node) clock(read time.Time) view.Time {
-	now := read.Sub(n.started) + time.Nanosecond
+func (n *Node) clock(read time.Time) view.Time { return n.clockAfter(read.Sub(n.started)) }
+
+// clockAfter is clock for the monotonic time since n.started.
+func (n *Node) clockAfter(running time.Duration) view.Time {
+	now := running + time.Nanosecond
 	if n.cfg.Machine.Stood != nil {
 		now -= n.cfg.Machine.Stood()
 	}

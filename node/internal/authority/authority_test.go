@@ -10,6 +10,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/p2pcache/p2pcache/internal/uptime"
 	"github.com/p2pcache/p2pcache/membership/view"
 	"github.com/p2pcache/p2pcache/node/internal/authority"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
@@ -87,7 +88,9 @@ func TestInvalidUTF8CausesNoViews(t *testing.T) {
 func TestASuspensionEndsTheLeaseBeforeItIsNoticed(t *testing.T) {
 	inPair(t, func(t *testing.T, a, _ *member) {
 		synctest.Wait()
-		if a.stood.Add(int64(term / 20)); a.Serves() {
+		time.Sleep(uptime.CheckEvery) // the kernel stops the devices
+		a.stood.Add(int64(term / 20))
+		if a.Serves() {
 			t.Error("the member serves before its other leases have ended")
 		}
 		if time.Sleep(term); !a.Serves() || a.suspensions.Load() != 1 {

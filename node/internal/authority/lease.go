@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/uptime"
 	"github.com/p2pcache/p2pcache/membership/view"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 )
@@ -105,36 +106,53 @@ func (n *Node) noteLackingLocked(isLacking bool) {
 
 // ServesFor returns how much longer the member may serve from memory. It is not positive if the
 // member has no lease. It reads the clock, unless the member is alone.
-func (n *Node) ServesFor() time.Duration {
+func (n *Node) ServesFor() time.Duration { return n.servesFor(new(uptime.Instant)) }
+
+func (n *Node) servesFor(now *uptime.Instant) time.Duration {
 	s := n.standing.Load()
 	if s == nil || s.until == view.Forever {
 		return view.Forever
 	}
-	read := time.Now()
-	now, wall := n.clock(read), view.Time(read.UnixNano()-s.skew)
-	if wall-now > maxSkewChange { // Config.Suspended has yet to be called
+	running := now.Since(n.started)
+	if n.wasSuspended(s, running) {
 		return 0
 	}
-	return s.until - max(now, wall)
+	return s.until - n.clockAfter(running)
 }
 
 // Since is time.Since, for deadlines that derive from ServesFor. They are void if the machine was
 // suspended, so Since announces that on Config.Recheck until the state machine has noticed it.
 func (n *Node) Since(t time.Time) time.Duration {
-	s := n.standing.Load()
-	if s == nil || s.until == view.Forever {
-		return time.Since(t)
-	}
-	read := time.Now()
-	if gained := view.Time(read.UnixNano()-s.skew) - n.clock(read); gained > maxSkewChange {
+	s, elapsed := n.standing.Load(), time.Since(t)
+	if s != nil && s.until != view.Forever && n.wasSuspended(s, elapsed+t.Sub(n.started)) {
 		n.cfg.Recheck.Announce()
 	}
-	return read.Sub(t)
+	return elapsed
+}
+
+// wasSuspended reports whether the machine was suspended after s was published, so that
+// Config.Suspended has yet to be called. running is the monotonic time since n.started.
+//
+// To read the wall clock for each hit would double its cost. See uptime.CheckEvery for why it is
+// enough to do so at times.
+func (n *Node) wasSuspended(s *standing, running time.Duration) bool {
+	if int64(running) < n.wallDue.Load() {
+		return false
+	}
+	read := time.Now()
+	if view.Time(read.UnixNano()-s.skew)-n.clock(read) > maxSkewChange {
+		return true
+	}
+	n.wallDue.Store(int64(running + uptime.CheckEvery))
+	return false
 }
 
 // Serves reports whether the member has a lease. All writes that have been acknowledged for the
 // keys of which it has entries have then reached it.
 func (n *Node) Serves() bool { return n.ServesFor() > 0 }
+
+// ServesAt is Serves for a hit. That may take effect at any instant during its call.
+func (n *Node) ServesAt(now *uptime.Instant) bool { return n.servesFor(now) > 0 }
 
 // IsClean reports whether the store has no entries from before the identity in v.
 func (n *Node) IsClean(v *peers.View) bool { return n.standing.Load().cleanID == v.ID }

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/uptime"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 )
 
@@ -102,7 +103,7 @@ func TestCopyIsNotServedIfLoanEndsDuringRead(t *testing.T) {
 		b.borrow(owner, "k")
 		tag := b.copyOf("k").tag
 		owner.RevokeAll()()
-		if b.LoanOf("k", tag) != nil {
+		if b.LoanOf(new(uptime.Instant), "k", tag) != nil {
 			t.Error("the copy is served")
 		}
 	})
@@ -135,7 +136,7 @@ func TestTagHasTheTTLOfTheValue(t *testing.T) {
 			{time.Second, 70 * year, time.Second, time.Second + (1<<40-2)*time.Millisecond},
 		} {
 			tag := b.From(owner.id).Tag(test.ttl, test.life)
-			if got, ok := tag.ValueTTL(test.left), b.LoanOf("k", tag) != nil; got != test.want || !ok {
+			if got, ok := tag.ValueTTL(test.left), b.LoanOf(new(uptime.Instant), "k", tag) != nil; got != test.want || !ok {
 				t.Errorf("%+v: the life is %v; the tag has its loan: %v", test, got, ok)
 			}
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/p2pcache/p2pcache/internal/uptime"
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/authority"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
@@ -320,7 +321,7 @@ func (m *member) hit(key string) (value int, ok bool) {
 
 // mayServe is what package visibility asks of a copy that was read after a count of reveals.
 func (m *member) mayServe(key string, e entry, revealed uint64) bool {
-	return m.LoanOf(key, e.tag) != nil && m.recheck.Revealed() == revealed
+	return m.LoanOf(new(uptime.Instant), key, e.tag) != nil && m.recheck.Revealed() == revealed
 }
 
 func (m *member) serves(key string) bool {

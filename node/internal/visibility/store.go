@@ -78,23 +78,23 @@ type Verdict struct {
 //
 // Add any new reason to hide an entry here. If the reason can arise while the entry is stored,
 // shorten v.Lasts or call Recheck.Announce. If the reason can end, call Recheck.Reveal before then.
-func (s *Store) check(key string, v *Verdict) bool {
-	if !s.Authority.Serves() {
+func (s *Store) check(now *uptime.Instant, key string, v *Verdict) bool {
+	if !s.Authority.ServesAt(now) {
 		v.Visible = false
 		return false
 	}
-	return s.checkLeased(key, v)
+	return s.checkLeased(now, key, v)
 }
 
 // checkLeased is check for a member that has a lease.
-func (s *Store) checkLeased(key string, v *Verdict) bool {
+func (s *Store) checkLeased(now *uptime.Instant, key string, v *Verdict) bool {
 	e := &v.Entry
 	v.Visible, v.Moved, v.Loan = false, false, nil
 	if s.KeyState.Prefixes.MayHide(e.Version) && s.KeyState.Prefixes.Hides(key, e.Version) {
 		return false
 	}
 	if nearcache.IsCopy(e) {
-		v.Loan = s.Near.LoanOf(key, nearcache.Tag(e.Tag))
+		v.Loan = s.Near.LoanOf(now, key, nearcache.Tag(e.Tag))
 		v.Visible, v.Stage, v.From = v.Loan != nil, expiry.Fresh, keystate.FromCopy
 		v.TTL, v.Lasts = nearcache.ValueTTL(e), expiry.OrMaxLife(e.TTL)
 		return v.Visible
@@ -114,11 +114,12 @@ func (s *Store) checkLeased(key string, v *Verdict) bool {
 // exists, is visible and has not expired. The lookup counts as a use for the eviction policy.
 func (s *Store) ReadChecked(key string, v *Verdict) bool {
 	revealed := s.Recheck.Revealed()
-	if !s.Raw.Read(key, &v.Entry) {
+	var now uptime.Instant
+	if !s.Raw.ReadAt(&now, key, &v.Entry) {
 		v.Visible = false
 		return false
 	}
-	ok := s.check(key, v)
+	ok := s.check(&now, key, v)
 	if s.Recheck.Revealed() != revealed {
 		return s.PeekChecked(key, v)
 	}
@@ -130,7 +131,7 @@ func (s *Store) PeekChecked(key string, v *Verdict) bool {
 	for {
 		revealed := s.Recheck.Revealed()
 		v.Entry, v.Visible = s.Raw.Peek(key)
-		ok := v.Visible && s.check(key, v)
+		ok := v.Visible && s.check(new(uptime.Instant), key, v)
 		if s.Recheck.Revealed() == revealed {
 			return ok
 		}
@@ -142,17 +143,18 @@ func (s *Store) PeekChecked(key string, v *Verdict) bool {
 func (s *Store) PeekInView(key string, v *Verdict) bool {
 	v.Entry, v.Visible = s.Raw.Peek(key)
 	v.Visible = v.Visible && !nearcache.IsCopy(&v.Entry)
-	return v.Visible && s.checkLeased(key, v)
+	return v.Visible && s.checkLeased(new(uptime.Instant), key, v)
 }
 
 // ReadManyChecked is like ReadChecked for many keys. For every key, it fills in v and calls the
-// callback each. It reads the clock only at the start, to check expiry and the lease.
+// callback each. It reads the clock only once, to check expiry and the leases.
 func (s *Store) ReadManyChecked(keys []string, v *Verdict, each func(i int, ok bool)) {
 	revealed := s.Recheck.Revealed()
-	serves := s.Authority.Serves()
-	s.Raw.ReadManyAt(time.Now(), keys, &v.Entry, func(i int, held bool) {
+	var now uptime.Instant
+	serves := s.Authority.ServesAt(&now)
+	s.Raw.ReadManyAt(&now, keys, &v.Entry, func(i int, held bool) {
 		v.Visible = false
-		ok := held && serves && s.checkLeased(keys[i], v)
+		ok := held && serves && s.checkLeased(&now, keys[i], v)
 		if v.Visible && s.Recheck.Revealed() != revealed {
 			ok = s.PeekChecked(keys[i], v)
 		}
