@@ -103,6 +103,7 @@ func (n *Node) successor(promises map[ID]*Promise) *Change {
 		case m.ID != n.self && (n.isDead(m.ID) || isSilent):
 			c.Remove = append(c.Remove, m.ID)
 			c.Fence = max(c.Fence, fenceOf(m))
+			c.Silent = c.Silent || !n.exited[m.ID]
 			excluded++
 		case updated != m:
 			c.Put = append(c.Put, updated)

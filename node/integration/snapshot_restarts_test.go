@@ -118,6 +118,42 @@ func TestSnapshotInvalidationsHoldWhenClustersRunInTurn(t *testing.T) {
 	}
 }
 
+// An excluded member that still runs may found a cluster after the stop, and invalidate keys.
+func TestSnapshotLacksLoadedValuesWhileAnExcludedMemberMayRun(t *testing.T) {
+	for name, test := range map[string]struct {
+		then    func(s simulation, all []*machine)
+		isSaved bool
+	}{
+		"silent":    {func(simulation, []*machine) {}, false},
+		"forgotten": {func(_ simulation, all []*machine) { all[0].ForgetLost("m2") }, true},
+		"back": {func(s simulation, all []*machine) {
+			s.isolateMachines()
+			time.Sleep(returnedWithin)
+			stopAll(all[2])
+		}, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T, s simulation) {
+				o, keys := echo(), testKeys(20)
+				all := s.onHosts(3, node.GroupConfig{Load: o.load})
+				s.isolateMachines(2)
+				time.Sleep(excludedWithin)
+				test.then(s, all)
+				mustEcho(t, all[0].g, keys)
+				stopInTurn(all[1], all[0])
+				_ = all[2].Close()
+
+				startOnHosts(all[:2])
+				before := o.calls.Load()
+				mustEcho(t, all[0].g, keys)
+				if loads := int(o.calls.Load() - before); (loads == 0) != test.isSaved || (loads < len(keys)) != test.isSaved {
+					t.Errorf("%d of %d keys were reloaded", loads, len(keys))
+				}
+			})
+		})
+	}
+}
+
 func TestSnapshotRemovalsHoldWhenClustersMerge(t *testing.T) {
 	simulate(t, func(_ *testing.T, s simulation) {
 		all, keys := s.machines(4, node.GroupConfig{}), testKeys(100)

@@ -16,11 +16,13 @@
 //	claim.go      a group's part in the view
 //	seal.go       the start and the end of a write, and the seal that waits for it
 //	contacts.go   seeds, gossip, static lists, and evidence of death
+//	silent.go     excluded members that may still run
 //	send.go       the messages of the state machine
 package authority
 
 import (
 	"context"
+	"iter"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -90,6 +92,7 @@ type Node struct {
 
 	claims  claims
 	outbox  outbox
+	silent  silent
 	changed atomic.Pointer[chan struct{}] // closed when the standing or the view changes
 
 	mu         sync.Mutex // guards following
@@ -245,9 +248,14 @@ func (n *Node) publishLocked(now view.Time) {
 		next.History.Last() != old.History.Last()
 	if hasChanged {
 		n.cfg.Clock.Observe(m.Clock)
-		n.dropFor(old, next)
+		for from, to := range steps(old, next) {
+			n.cfg.Drop(from, to)
+			n.silent.note(from, to)
+		}
 		n.cfg.Peers.SetAgreement(next)
-		n.dropFor(old, next)
+		for from, to := range steps(old, next) {
+			n.cfg.Drop(from, to)
+		}
 		n.agreement = next
 		n.logView(old, next)
 		n.watchLocked()
@@ -262,15 +270,20 @@ func (n *Node) publishLocked(now view.Time) {
 	}
 }
 
-// dropFor calls Config.Drop for each view of next that follows the last one of old.
-func (n *Node) dropFor(old, next peers.Agreement) {
-	if old.Self != next.Self {
-		return
-	}
-	from := old.History.Last()
-	for _, v := range next.History {
-		if v.Number > from.Number && v.Has(next.Self) && from.Has(next.Self) {
-			n.cfg.Drop(from, v)
+// steps yields each view of next that follows the last one of old, after its predecessor.
+func steps(old, next peers.Agreement) iter.Seq2[*view.View, *view.View] {
+	return func(yield func(from, to *view.View) bool) {
+		if old.Self != next.Self {
+			return
+		}
+		from := old.History.Last()
+		for _, v := range next.History {
+			if v.Number <= from.Number || !v.Has(next.Self) || !from.Has(next.Self) {
+				continue
+			}
+			if !yield(from, v) {
+				return
+			}
 			from = v
 		}
 	}

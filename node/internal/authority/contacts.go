@@ -195,8 +195,8 @@ func (n *Node) findEvidenceLocked(now view.Time) {
 	}
 }
 
-// Forget takes an operator's word that a member is dead. It reports whether this one was waiting
-// for that member.
+// Forget takes an operator's word that a member is dead. It reports whether this one had taken
+// that member for silent.
 func (n *Node) Forget(name string) (wasMissing bool) {
 	n.input(func(now view.Time) {
 		for _, m := range n.machine.Missing() {
@@ -206,7 +206,7 @@ func (n *Node) Forget(name string) (wasMissing bool) {
 			}
 		}
 	})
-	return wasMissing
+	return n.silent.forget(name) || wasMissing
 }
 
 // watchLocked watches the members that follow this one by name, and no others, for their exit.

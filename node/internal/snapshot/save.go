@@ -102,6 +102,12 @@ const minShare = 0.1
 
 func (s *Saver) saveGroup(ctx context.Context, k *Keeper) *pb.Section {
 	section, unseen, outdated := k.newSection(s.w), int64(k.Store.Raw.Len()), 0
+	if k.mayMissInvalidations() {
+		s.node.cfg.Logger.Warn().Str("group", k.Name).
+			Msg("a lost member may still run and accept invalidations; leaving the group's entries out of the snapshot")
+		section.End = s.w.endBlock(nil)
+		return section
+	}
 	var left int64
 	for key, e := range k.Store.Raw.All() {
 		blockEnded := false
@@ -130,6 +136,18 @@ func (s *Saver) saveGroup(ctx context.Context, k *Keeper) *pb.Section {
 		s.node.cfg.Logger.Warn().Str("group", k.Name).Int("entries", outdated).Msg("another member has a different origin for the group; leaving loaded values out of the snapshot")
 	}
 	return section
+}
+
+// mayMissInvalidations reports whether the group has an origin, and a restore could undo a write:
+//
+//  1. A is cut off, and excluded. The others stop, and save their entries.
+//  2. The network heals. A sees that they have exited, and founds a cluster.
+//  3. A acknowledges an invalidation, and crashes.
+//  4. The others start. Nobody is left to tell them of the invalidation.
+//
+// Entries without an origin are saved, because they would also outlast a merge with A.
+func (k *Keeper) mayMissInvalidations() bool {
+	return k.Store.HasOrigin && k.Node.cfg.Authority.MayBeOutlived()
 }
 
 // newSection returns the section for the entries that w writes next.

@@ -39,6 +39,7 @@
 //     writes: that group is not restored. Nor is one that needs a journal beyond maxBefore or
 //     maxBeforeBytes.
 //   - A group's origin has changed: its loaded values are not restored.
+//   - An excluded member may still run at the stop: groups with an origin are not saved.
 //
 // If such a fault hits a file with entries that no origin can replace, it stays: see unrestored.go.
 //
