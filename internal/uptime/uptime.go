@@ -84,13 +84,13 @@ func (c *Clock) ReadAt(reading time.Duration) time.Time {
 
 // check stores resumed, suspended and due in that order, and readers load them in the reverse one.
 func (c *Clock) check() {
+	due := time.Since(c.started) + CheckEvery // first, so that a suspend during the check is past it
 	suspended := int64(suspendedAtLeast()-c.before) + simulated.Load()
-	running := int64(time.Since(c.started))
 	if suspended > c.suspended.Load() {
-		raise(&c.resumed, running)
+		raise(&c.resumed, int64(time.Since(c.started)))
 		raise(&c.suspended, suspended)
 	}
-	c.due.Store(running + int64(CheckEvery))
+	c.due.Store(int64(due))
 }
 
 func raise(highest *atomic.Int64, to int64) {

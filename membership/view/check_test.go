@@ -2,6 +2,7 @@ package view_test
 
 import (
 	"cmp"
+	"reflect"
 	"slices"
 	"time"
 
@@ -97,7 +98,7 @@ func (w *world) checkHistory(p *process) {
 			w.views[v.Tag] = r
 			w.checkSuccessor(p, parent, r)
 		}
-		if r.View != v && (r.Header != v.Header || !slices.Equal(r.Members, v.Members)) {
+		if r.View != v && (!reflect.DeepEqual(r.Header, v.Header) || !slices.Equal(r.Members, v.Members)) {
 			w.fatalf("%v has another view %d with the same tag", p, v.Number)
 		}
 		if p.hasEntries && v.Number > p.record.Number {

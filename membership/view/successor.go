@@ -103,7 +103,9 @@ func (n *Node) successor(promises map[ID]*Promise) *Change {
 		case m.ID != n.self && (n.isDead(m.ID) || isSilent):
 			c.Remove = append(c.Remove, m.ID)
 			c.Fence = max(c.Fence, fenceOf(m))
-			c.Silent = c.Silent || !n.exited[m.ID]
+			if !n.exited[m.ID] {
+				c.Silent = append(c.Silent, Silent{m.ID, m.Name, SilentFor})
+			}
 			excluded++
 		case updated != m:
 			c.Put = append(c.Put, updated)
@@ -119,6 +121,7 @@ func (n *Node) successor(promises map[ID]*Promise) *Change {
 	c.Drop = n.dropAfter(promises, excluded, c.OfSurvivors)
 	c.Leader = n.nextLeader(staying)
 	n.admit(c)
+	n.passOnSilent(c)
 	return c
 }
 

@@ -76,8 +76,7 @@ type Header struct {
 	Fence time.Duration `json:",omitzero"` // how long the excluded members may still have leases
 	Drop  Drop          `json:",omitzero"`
 
-	// Silent says that the view excludes a member without evidence that its process has ended.
-	Silent bool `json:",omitzero"`
+	Silent []Silent `json:",omitempty"` // excluded by this view or an earlier one
 }
 
 // View is a decided list of members. It is immutable.

@@ -126,6 +126,12 @@ func TestSnapshotLacksLoadedValuesWhileAnExcludedMemberMayRun(t *testing.T) {
 	}{
 		"silent":    {func(simulation, []*machine) {}, false},
 		"forgotten": {func(_ simulation, all []*machine) { all[0].ForgetLost("m2") }, true},
+		"the last to stop has joined since": {func(_ simulation, all []*machine) {
+			stopAll(all[0])
+			all[0].startOnHost(0)
+			all[0].join(all[1])
+			time.Sleep(returnedWithin)
+		}, false},
 		"back": {func(s simulation, all []*machine) {
 			s.isolateMachines()
 			time.Sleep(returnedWithin)

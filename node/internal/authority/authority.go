@@ -16,13 +16,11 @@
 //	claim.go      a group's part in the view
 //	seal.go       the start and the end of a write, and the seal that waits for it
 //	contacts.go   seeds, gossip, static lists, and evidence of death
-//	silent.go     excluded members that may still run
 //	send.go       the messages of the state machine
 package authority
 
 import (
 	"context"
-	"iter"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -79,7 +77,6 @@ type Node struct {
 	started time.Time
 
 	standing    atomic.Pointer[standing]
-	wallDue     atomic.Int64 // when wasSuspended next reads the wall clock
 	isStopped   atomic.Bool
 	hasWritten  atomic.Bool // see view.Progress.Wrote
 	writes      atomic.Pointer[cohort]
@@ -92,7 +89,7 @@ type Node struct {
 
 	claims  claims
 	outbox  outbox
-	silent  silent
+	silent  atomic.Pointer[silent]
 	changed atomic.Pointer[chan struct{}] // closed when the standing or the view changes
 
 	mu         sync.Mutex // guards following
@@ -248,14 +245,10 @@ func (n *Node) publishLocked(now view.Time) {
 		next.History.Last() != old.History.Last()
 	if hasChanged {
 		n.cfg.Clock.Observe(m.Clock)
-		for from, to := range steps(old, next) {
-			n.cfg.Drop(from, to)
-			n.silent.note(from, to)
-		}
+		n.publishSilentLocked()
+		n.dropFor(old, next)
 		n.cfg.Peers.SetAgreement(next)
-		for from, to := range steps(old, next) {
-			n.cfg.Drop(from, to)
-		}
+		n.dropFor(old, next)
 		n.agreement = next
 		n.logView(old, next)
 		n.watchLocked()
@@ -270,20 +263,15 @@ func (n *Node) publishLocked(now view.Time) {
 	}
 }
 
-// steps yields each view of next that follows the last one of old, after its predecessor.
-func steps(old, next peers.Agreement) iter.Seq2[*view.View, *view.View] {
-	return func(yield func(from, to *view.View) bool) {
-		if old.Self != next.Self {
-			return
-		}
-		from := old.History.Last()
-		for _, v := range next.History {
-			if v.Number <= from.Number || !v.Has(next.Self) || !from.Has(next.Self) {
-				continue
-			}
-			if !yield(from, v) {
-				return
-			}
+// dropFor calls Config.Drop for each view of next that follows the last one of old.
+func (n *Node) dropFor(old, next peers.Agreement) {
+	if old.Self != next.Self {
+		return
+	}
+	from := old.History.Last()
+	for _, v := range next.History {
+		if v.Number > from.Number && v.Has(next.Self) && from.Has(next.Self) {
+			n.cfg.Drop(from, v)
 			from = v
 		}
 	}

@@ -99,6 +99,21 @@ func TestASuspensionEndsTheLeaseBeforeItIsNoticed(t *testing.T) {
 	})
 }
 
+func TestASuspensionEndsTheLeaseForAHitThatHasReadTheClock(t *testing.T) {
+	inPair(t, func(t *testing.T, a, _ *member) {
+		time.Sleep(uptime.CheckEvery)
+		synctest.Wait()
+		a.stood.Add(int64(term / 20))
+		var now uptime.Instant
+		now.Since(time.Now())
+		time.Sleep(time.Microsecond)
+		a.Transferred(0) // any input notices the suspension
+		if a.ServesAt(&now) {
+			t.Error("the member serves under the lease from before the suspension")
+		}
+	})
+}
+
 func TestASealWaitsOnlyForEarlierWrites(t *testing.T) {
 	inPair(t, func(t *testing.T, a, b *member) {
 		claim := a.NewClaim("g")

@@ -199,6 +199,8 @@ func (n *Node) findEvidenceLocked(now view.Time) {
 // that member for silent.
 func (n *Node) Forget(name string) (wasMissing bool) {
 	n.input(func(now view.Time) {
+		wasMissing = n.machine.ForgetSilent(name)
+		n.publishSilentLocked()
 		for _, m := range n.machine.Missing() {
 			if m.Name == name {
 				wasMissing = true
@@ -206,7 +208,29 @@ func (n *Node) Forget(name string) (wasMissing bool) {
 			}
 		}
 	})
-	return n.silent.forget(name) || wasMissing
+	return wasMissing
+}
+
+// silent is the result of view.Node.Silent at a time.
+type silent struct {
+	at      time.Time
+	members []view.Silent
+}
+
+func (n *Node) publishSilentLocked() { n.silent.Store(&silent{time.Now(), n.machine.Silent()}) }
+
+// Silent returns the names of the excluded members that may still run. It takes no lock.
+func (n *Node) Silent() (names []string) {
+	s := n.silent.Load()
+	if s == nil {
+		return nil
+	}
+	for _, m := range s.members {
+		if time.Since(s.at) < m.For {
+			names = append(names, m.Name)
+		}
+	}
+	return names
 }
 
 // watchLocked watches the members that follow this one by name, and no others, for their exit.

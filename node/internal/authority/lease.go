@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/p2pcache/p2pcache/internal/uptime"
@@ -17,7 +18,7 @@ import (
 // graceTerms is for how long calls wait for a lease that has ended, or for the first one.
 const graceTerms = 2
 
-// standing is what a member may do. It is immutable. Its times are those of the state machine.
+// standing is what a member may do. Only wallDue changes. Its times are those of the state machine.
 type standing struct {
 	publishedAt view.Time
 	cleanID     uint64 // see Node.cleanID; 0 unless that is the current identity
@@ -30,6 +31,8 @@ type standing struct {
 	//  2. It was stopped between two instructions, and the others have excluded it.
 	until view.Time
 	skew  int64 // see Node.skew
+
+	wallDue atomic.Int64 // when wasSuspended next compares the clocks with skew
 
 	clientUntil   view.Time // it can use the owners of a cluster in which it holds nothing
 	expectedUntil view.Time // calls wait for a lease
@@ -117,7 +120,8 @@ func (n *Node) servesFor(now *uptime.Instant) time.Duration {
 	if n.wasSuspended(s, running) {
 		return 0
 	}
-	return s.until - n.clockAfter(running)
+	// The caller may have read the clock before s was published, and s may end the lease at once.
+	return s.until - max(n.clockAfter(running), s.publishedAt)
 }
 
 // Since is time.Since, for deadlines that derive from ServesFor. They are void if the machine was
@@ -136,14 +140,14 @@ func (n *Node) Since(t time.Time) time.Duration {
 // To read the wall clock for each hit would double its cost. See uptime.CheckEvery for why it is
 // enough to do so at times.
 func (n *Node) wasSuspended(s *standing, running time.Duration) bool {
-	if int64(running) < n.wallDue.Load() {
+	if int64(running) < s.wallDue.Load() {
 		return false
 	}
 	read := time.Now()
 	if view.Time(read.UnixNano()-s.skew)-n.clock(read) > maxSkewChange {
 		return true
 	}
-	n.wallDue.Store(int64(running + uptime.CheckEvery))
+	s.wallDue.Store(int64(running + uptime.CheckEvery))
 	return false
 }
 

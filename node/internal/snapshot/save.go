@@ -103,8 +103,8 @@ const minShare = 0.1
 func (s *Saver) saveGroup(ctx context.Context, k *Keeper) *pb.Section {
 	section, unseen, outdated := k.newSection(s.w), int64(k.Store.Raw.Len()), 0
 	if k.mayMissInvalidations() {
-		s.node.cfg.Logger.Warn().Str("group", k.Name).
-			Msg("a lost member may still run and accept invalidations; leaving the group's entries out of the snapshot")
+		s.node.cfg.Logger.Warn().Str("group", k.Name).Strs("members", s.node.cfg.Authority.Silent()).
+			Msg("excluded members may still run and accept invalidations; leaving the group's entries out of the snapshot")
 		section.End = s.w.endBlock(nil)
 		return section
 	}
@@ -147,7 +147,7 @@ func (s *Saver) saveGroup(ctx context.Context, k *Keeper) *pb.Section {
 //
 // Entries without an origin are saved, because they would also outlast a merge with A.
 func (k *Keeper) mayMissInvalidations() bool {
-	return k.Store.HasOrigin && k.Node.cfg.Authority.MayBeOutlived()
+	return k.Store.HasOrigin && len(k.Node.cfg.Authority.Silent()) > 0
 }
 
 // newSection returns the section for the entries that w writes next.
