@@ -43,6 +43,7 @@ func (n *Node) Leave(ctx context.Context) error {
 	if first {
 		n.leaveErr = n.leave(ctx)
 		close(n.left)
+		return n.leaveErr // even if ctx has ended, because it may report lost entries
 	}
 	select {
 	case <-n.left:

@@ -2,6 +2,7 @@ package integration_test
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
@@ -95,6 +96,23 @@ func TestSnapshotOfExpiredEntriesDoesNotStay(t *testing.T) {
 		time.Sleep(time.Hour)
 		m.start(nil, func(cfg *node.Config) { cfg.Cluster = "other" })
 		m.wantFiles(0)
+	})
+}
+
+func TestLeaveReportsLostEntriesEvenIfItsContextHasEnded(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		ended, cancel := context.WithCancel(t.Context())
+		cancel()
+		for range 10 { // a select chooses at random
+			m := s.machines(1, node.GroupConfig{})[0]
+			m.fill(testKeys(1))
+			if err := errors.Join(os.RemoveAll(m.dir), os.WriteFile(m.dir, nil, 0o600)); err != nil {
+				t.Fatal(err)
+			}
+			if err := m.Leave(ended); !errors.Is(err, node.ErrEntriesLost) {
+				t.Fatalf("Leave returns %v", err)
+			}
+		}
 	})
 }
 
