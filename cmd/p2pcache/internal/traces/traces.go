@@ -37,7 +37,7 @@ func Start(ctx context.Context, member, version string, warn func(error)) *Trace
 	}
 	reportTo(warn)
 	checkValues(warn)
-	exporter, err := otlptracehttp.New(ctx)
+	exporter, err := otlptracehttp.New(ctx, exporterOptions()...)
 	if err != nil {
 		warn(fmt.Errorf("tracing is disabled: cannot create the OTLP exporter: %w", err))
 		return nil
@@ -52,6 +52,15 @@ func Start(ctx context.Context, member, version string, warn func(error)) *Trace
 	otel.SetTextMapPropagator(propagator(warn))
 	provider := sdk.NewTracerProvider(sdk.WithBatcher(exporter, batchOptions(warn)...), sdk.WithResource(about))
 	return &Tracer{provider, provider.Tracer("github.com/p2pcache/p2pcache")}
+}
+
+// exporterOptions gives the default endpoint the scheme of the specification, which is http. The
+// exporter's own default is https.
+func exporterOptions() []otlptracehttp.Option {
+	if len(setVariables(ofScheme)) > 0 {
+		return nil
+	}
+	return []otlptracehttp.Option{otlptracehttp.WithInsecure()}
 }
 
 // Continue returns the context of a request. If the request's header names a trace, loads with this

@@ -29,6 +29,7 @@ const exporterPrefix = `OTEL_EXPORTER_OTLP_(TRACES_)?`
 
 var (
 	endpoints = names(exporterPrefix + `ENDPOINT`)
+	ofScheme  = names(exporterPrefix + `(ENDPOINT|INSECURE|CERTIFICATE|CLIENT_\w+)`)
 	limits    = names(`OTEL_(SPAN_|EVENT_|LINK_)?(ATTRIBUTE|EVENT|LINK)_\w+_LIMIT`)
 
 	// ofTracing matches the variables that change how loads are traced.
