@@ -52,7 +52,7 @@ func Run(load func() (config.Settings, error), args []string, reloads <-chan os.
 			return err
 		}
 		next.close()
-		// The files are not read again: one may be a pipe, or have become invalid.
+		// Only the TLS files are read again. Another may be a pipe, or have become invalid.
 		prepare = func() (*server, error) { return newServer(next.plan, logs) }
 	}
 }
