@@ -63,6 +63,7 @@ type Group struct {
 	local       order.Store
 	propagation propagation.Fanout
 	handoff     handoff.Rebalancer
+	replicator  *handoff.Replicator
 	retries     invalidation.Retries
 
 	snapshot snapshot.Keeper

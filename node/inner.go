@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/p2pcache/p2pcache/internal/hook"
@@ -75,8 +76,8 @@ func (i backend) Read(ctx context.Context, since time.Time, key string, a *keyst
 	return err
 }
 
-func (i backend) Generate(key string) (keystate.Answer, bool) {
-	return i.group.generate(i.group.space.Hash(key), key)
+func (i backend) Generate(key string, needsReplica bool) (keystate.Answer, bool) {
+	return i.group.generate(i.group.space.Hash(key), key, needsReplica)
 }
 
 // generator returns nil if values must expire when the origin's lag ends: only loaded values do.
@@ -88,7 +89,7 @@ func (g *Group) generator() inner.Generator {
 }
 
 // generate implements inner.Backend.Generate. It does not keep the key.
-func (g *Group) generate(hash uint64, key string) (keystate.Answer, bool) {
+func (g *Group) generate(hash uint64, key string, needsReplica bool) (keystate.Answer, bool) {
 	generator := g.generator()
 	if generator == nil || len(key) > g.cfg.MaxKeyBytes || !g.claim.Acts(hash) || g.near.IsLent(key) {
 		return keystate.Answer{}, false
@@ -100,7 +101,16 @@ func (g *Group) generate(hash uint64, key string) (keystate.Answer, bool) {
 	ttl := g.expiry.Jittered(g.expiry.TTLOrDefault(0))
 	out := g.expiry.Outcome(keystate.Answer{Data: data, TTL: ttl, From: keystate.FromOrigin})
 	isStored := g.keyState.PutFirst(hash, key, &out, func() bool { return g.loads.IsNowhere(hash, key) })
+	if isStored && (needsReplica || !g.defersReplicas()) {
+		g.replicator.Stored(hash, strings.Clone(key))
+	}
 	return out.Answer, isStored
+}
+
+// defersReplicas reports whether a generated value may lack its replicas until another member reads
+// it. Only the near cache's directory tells that first read from later ones.
+func (g *Group) defersReplicas() bool {
+	return g.options.Generator != nil && g.expiry.Times().KeepsCopies()
 }
 
 func (i backend) CountFailure(key string, err error) { i.group.countFailure(key, err) }

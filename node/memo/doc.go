@@ -128,7 +128,8 @@ package memo
 // Each tag is a key of the group memo-tags, whose value is a random stamp. Invalidating a tag
 // removes that key. Its owner stores a new stamp at once, or else for the next Get. So an
 // invalidation, an eviction and a crash all look alike, and an old stamp never returns. A value has
-// the same owner as the tag of its key, so a cold load reads that tag without a request.
+// the same owner as the tag of its key, so a cold load reads that tag without a request. Many keys
+// are read only once, so the tag gets its replicas and copies only when another member reads it.
 //
 // A load reads the stamps of its tags before it reads any data, and stores them with the value. The
 // first Get that finds it on a node compares them with the current stamps, and begins to watch

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -183,17 +184,70 @@ func TestColdKeysShareRequests(t *testing.T) {
 		time.Sleep(time.Second)
 		sent := c.requests(memo.TagsGroup, "rows") - before
 		t.Logf("%d requests for %d keys", sent, keys)
-		if sent > uint64(keys/20) {
-			t.Errorf("%d requests, want %d at most", sent, keys/20)
+		if want := uint64(4 * keys / perCall); sent > want {
+			t.Errorf("%d requests, want %d at most", sent, want)
 		}
-		for id := 0; id < keys; id += 97 {
-			tag := fmt.Sprint("key rows@", id)
-			for _, holder := range c.nodes[0].Owners(memo.TagsGroup, tag, 2) {
-				if held, _ := hook.Of(c.tagsAt(holder.Name)).Held(tag); node.Source(held.From) != node.SourceLocal {
-					t.Fatalf("%s is no replica of %q", holder.Name, tag)
+	})
+}
+
+func TestTheTagOfAKeyGetsItsReplicaOnceAnotherMemberReadsIt(t *testing.T) {
+	inCluster(t, replicated, func(t *testing.T, c *cluster) {
+		rows, _ := c.shelf(memo.Config[int, int]{Load: c.db.row})
+		ids := slices.DeleteFunc(sequence(0, 100), func(id int) bool { return c.owns(0, "rows", textOf(id)) })
+		for reads := 1; reads <= 2; reads++ {
+			must(rows[0].GetMany(t.Context(), ids))(t)
+			time.Sleep(time.Second)
+			for _, id := range ids {
+				if got := c.holdersOf("key rows@" + textOf(id)); got != reads {
+					t.Fatalf("after %d reads, %d members hold the tag of row %d", reads, got, id)
 				}
 			}
 		}
+	})
+}
+
+// holdersOf counts the members that have a tag as its owner or replica.
+func (c *cluster) holdersOf(tag string) (count int) {
+	for _, holder := range c.nodes[0].Owners(memo.TagsGroup, tag, 2) {
+		if held, ok := hook.Of(c.tagsAt(holder.Name)).Held(tag); ok && node.Source(held.From) == node.SourceLocal {
+			count++
+		}
+	}
+	return count
+}
+
+// The rows are cached before any list needs them, so their tags have no replicas at first.
+func TestACrashCostsNoValueOfAnotherMember(t *testing.T) {
+	for _, replicas := range []int{1, 2} {
+		inCluster(t, replicated, func(t *testing.T, c *cluster) {
+			s := c.shop(node.GroupConfig{Replicas: replicas}, node.GroupConfig{Replicas: 2})
+			must(s.rows[2].GetMany(t.Context(), sequence(0, 60)))(t)
+			for from := range 30 {
+				must(s.sums[0].Get(t.Context(), span{from, from + 1}))(t)
+			}
+			s.wantLoads(60, 30, 0)
+			lost := slices.DeleteFunc(sequence(0, 60), func(id int) bool { return replicas > 1 || !c.owns(2, "rows", textOf(id)) })
+			time.Sleep(time.Second)
+			c.check(c.nodes[2].Close())
+			nodetest.WaitAgreed(t, c.nodes[:2]...)
+
+			for from := range 30 {
+				must(s.sums[1].Get(t.Context(), span{from, from + 1}))(t)
+			}
+			must(s.rows[1].GetMany(t.Context(), sequence(0, 60)))(t)
+			s.wantLoads(int64(len(lost)), 0, 0)
+		})
+	}
+}
+
+func TestALeaveKeepsTagsThatHaveNoReplica(t *testing.T) {
+	inCluster(t, replicated, func(t *testing.T, c *cluster) {
+		s := c.shop(defaults, defaults)
+		must(s.rows[0].GetMany(t.Context(), sequence(0, 60)))(t)
+		c.check(c.nodes[2].Leave(t.Context()))
+		nodetest.WaitAgreed(t, c.nodes[:2]...)
+		must(s.rows[1].GetMany(t.Context(), sequence(0, 60)))(t)
+		s.wantLoads(60, 0, 0)
 	})
 }
 

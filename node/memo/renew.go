@@ -116,12 +116,8 @@ func (c *Cache[K, V]) readTogether(ctx context.Context, by *caller, reading []*l
 func (c *Cache[K, V]) check(ctx context.Context, by *caller, all []*lookup[K, V]) (open []*lookup[K, V]) {
 	var tags []string
 	for _, l := range all {
-		switch {
-		case l.err != nil || l.entry == nil:
-		case !l.isFirstLoad(by):
+		if l.err == nil && l.entry != nil && !l.isFirstLoad(by) {
 			l.unconfirmed = c.confirm(l)
-		case len(all) > 1: // one request now saves one for each key later
-			l.unconfirmed = l.entry.stamps
 		}
 		if l.err == nil && (l.source != fromHere || !l.isLoadedAfter(by)) {
 			tags = appendTags(tags, l.unconfirmed)

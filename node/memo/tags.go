@@ -200,10 +200,11 @@ func userTag(tag string) string       { return shortened(userTagPrefix + tag) }
 func cacheTag(cache string) string    { return shortened("cache " + cache) }
 func keyTag(cache, key string) string { return shortened(keyTagPrefix(cache) + key) }
 
-func keyTagPrefix(cache string) string { return "key " + cache + "@" }
+func keyTagPrefix(cache string) string { return anyKeyTagPrefix + cache + "@" }
 
 const (
-	userTagPrefix = "tag "
+	userTagPrefix   = "tag "
+	anyKeyTagPrefix = "key "
 
 	maxTagBytes  = 128
 	keptTagBytes = maxTagBytes - 2*sha256.Size // of a tag that is shortened
@@ -274,7 +275,11 @@ func (r *readings) hasUnstored() bool {
 }
 
 // read returns the present stamps of some tags, with one request to each owner. It reorders tags.
-func (t *Tags) read(ctx context.Context, tags []string) (r readings) {
+func (t *Tags) read(ctx context.Context, tags []string) readings { return t.readFor(ctx, tags, false) }
+
+// readFor is read for a load. If this member is the only one to store its value, and also owns the
+// tag of its key, a crash loses both. So that tag needs no replica until another member reads it.
+func (t *Tags) readFor(ctx context.Context, tags []string, isOnlyHolder bool) (r readings) {
 	if len(tags) == 0 {
 		return r
 	}
@@ -283,16 +288,18 @@ func (t *Tags) read(ctx context.Context, tags []string) (r readings) {
 	r.now = make([]reading, len(r.tags))
 	var missing []string
 	var v visibility.Verdict
-	for i, tag := range r.tags {
-		if t.store.ReadChecked(tag, &v) && v.IsPlainHit() {
+	t.store.ReadManyChecked(r.tags, &v, func(i int, isHeld bool) {
+		tag := r.tags[i]
+		needsReplica := !isOnlyHolder || !strings.HasPrefix(tag, anyKeyTagPrefix)
+		if isHeld && v.IsPlainHit() {
 			t.store.Meter.CountHit(v.From, tag)
 			r.now[i] = reading{stamp: string(v.Entry.Value), version: v.Entry.Version, isKnown: true}
-		} else if a, ok := t.inner.Generate(tag); ok {
+		} else if a, ok := t.inner.Generate(tag, needsReplica); ok {
 			r.now[i] = reading{stamp: string(a.Data), version: a.Version, isKnown: true, isNew: true}
 		} else {
 			missing = append(missing, tag)
 		}
-	}
+	})
 	if len(missing) > 0 {
 		r.err = t.fetch(ctx, missing, r)
 	}

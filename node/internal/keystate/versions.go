@@ -2,7 +2,6 @@ package keystate
 
 import (
 	"bytes"
-	"strings"
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
@@ -207,16 +206,13 @@ func (t *Table) PutFound(hash uint64, key string, minVersion uint64, e lru.Entry
 // lock, which a handoff takes after the view has changed, and before it reads the store.
 func (t *Table) PutFirst(hash uint64, key string, out *Outcome, isMissing func() bool) (stored bool) {
 	s := t.lockShard(hash)
-	if s.underway[load].find(hash, key) == nil && isMissing() {
-		out.Version = t.cfg.Clock.Now()
-		out.Keep.Version = out.Version
-		stored = t.storeLocked(s, hash, key, *out.Keep)
+	defer s.mu.Unlock()
+	if s.underway[load].find(hash, key) != nil || !isMissing() {
+		return false
 	}
-	s.mu.Unlock()
-	if stored {
-		t.cfg.Stored(hash, strings.Clone(key))
-	}
-	return stored
+	out.Version = t.cfg.Clock.Now()
+	out.Keep.Version = out.Version
+	return t.storeLocked(s, hash, key, *out.Keep)
 }
 
 // DropIf removes the store's entry of a key if shouldDrop returns true for it.
