@@ -8,6 +8,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
 // heldKeys returns the keys that at least so many of the machines have stored.
@@ -85,6 +86,29 @@ func TestSnapshotEvictedValuesWaitForTheHandoffToALateMember(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The first member's snapshot has the group, but its program no longer makes it.
+func TestSnapshotGetsDoNotWaitForAMemberThatNeverMakesTheGroup(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		all := s.machines(2, node.GroupConfig{MaxBytes: 1 << 20, HotTTL: -1})
+		first, last := all[0], all[1]
+		first.fillWith(testKeys(700), 2000) // so that the last member saves evicted values
+		stopInTurn(all...)
+
+		cfg := node.Config{Name: first.name, Gossip: "127.0.0.1:0", SnapshotDir: first.dir}
+		s.over(0, &cfg)
+		first.Node = newNode(t, cfg)
+		time.Sleep(10 * time.Second) // a member has 8 s to make its groups
+		last.start(first)
+		nodetest.WaitAgreed(t, first.Node, last.Node)
+
+		began := time.Now()
+		last.wantFound([]string{"absent"}, 0)
+		if took := time.Since(began); took > 4*time.Second {
+			t.Errorf("a Get has waited for %v", took)
+		}
+	})
 }
 
 // The members send their entries from the file for a while after they have restored it.
