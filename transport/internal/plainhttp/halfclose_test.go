@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -118,6 +119,35 @@ func TestTheRequestOfAClientThatHasGoneEnds(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+func TestClientsThatHaveGoneKeepOnlyAnEighthOfTheConnections(t *testing.T) {
+	const maxConns = 16
+	for _, field := range paths {
+		synctest.Test(t, func(t *testing.T) {
+			var waiting atomic.Int64
+			hang := stream(func(_ http.ResponseWriter, r *http.Request) transport.Response {
+				waiting.Add(1)
+				defer waiting.Add(-1)
+				<-r.Context().Done()
+				return transport.Response{Code: transport.Unavailable}
+			})
+			l := make(pipes)
+			server := transport.NewServer(transport.ServerConfig{Handler: hang, MaxConns: maxConns})
+			server.Start(l)
+			defer server.Close()
+			request := "GET /_gocache/g/k HTTP/1.1\r\nHost: x\r\n" + field + "\r\n"
+			for range maxConns {
+				here, there := net.Pipe()
+				go io.Copy(io.Discard, here) // until the server closes the connection
+				l <- halfClosed{there, strings.NewReader(request)}
+			}
+			time.Sleep(halfclose.Patience / 2)
+			if got := waiting.Load(); got != maxConns/8 {
+				t.Errorf("%q: %d requests wait, want %d", field, got, maxConns/8)
+			}
+		})
 	}
 }
 
