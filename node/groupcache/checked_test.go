@@ -3,6 +3,7 @@ package groupcache_test
 import (
 	"context"
 	"net/url"
+	"os"
 	"strconv"
 	"sync"
 	"testing"
@@ -54,14 +55,15 @@ func TestAValueIsCachedIfItsOwnerFails(t *testing.T) {
 	}
 }
 
-// The writer is no pool, so only the nodes hear of its writes.
-func TestAValueThatWasLoadedForItsOwnerDoesNotSurviveARemove(t *testing.T) {
-	t.Parallel()
+// startBesideFailingOwner starts a process, and returns it with the group of another member, whose
+// loads all fail. That member is no pool, so only the nodes hear of its writes.
+func startBesideFailingOwner(t *testing.T, prog program) (*process, *node.Group) {
+	t.Helper()
 	n, err := node.New(node.Config{Listen: "127.0.0.1:0"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer n.Close()
+	t.Cleanup(func() { n.Close() })
 	owner, err := n.NewGroup("letters", node.GroupConfig{Load: func(context.Context, string) (node.Value, error) {
 		return node.Value{}, errMissing
 	}})
@@ -73,8 +75,15 @@ func TestAValueThatWasLoadedForItsOwnerDoesNotSurviveARemove(t *testing.T) {
 	if err := n.SetPeers(urls...); err != nil {
 		t.Fatal(err)
 	}
-	p := start(t, listeners[0], program{Self: urls[0], Peers: urls, Mount: "/_gocache/"})
+	prog.Self, prog.Peers, prog.Mount = urls[0], urls, "/_gocache/"
+	p := start(t, listeners[0], prog)
 	waitForRing(t, p.node, func(*testing.T) node.Stats { return n.Stats() })
+	return p, owner
+}
+
+func TestAValueThatWasLoadedForItsOwnerDoesNotSurviveARemove(t *testing.T) {
+	t.Parallel()
+	p, owner := startBesideFailingOwner(t, program{})
 	o := newOrigin(t)
 	key := p.foreignKey(t, "file "+o.path+"#")
 	expect := func(key string, version int) {
@@ -106,6 +115,41 @@ func TestAValueThatWasLoadedForItsOwnerDoesNotSurviveARemove(t *testing.T) {
 	failures := p.state(t).Stats.PeerErrors
 	gets.Go(func() { expect(held, old+1) })
 	eventually(t, "the owner has failed again", func() bool { return p.state(t).Stats.PeerErrors > failures })
+}
+
+func TestAGetAfterARemoveSharesNoEarlierLoadThatIsNotCached(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct{ noCache, loadFails bool }{
+		"without a cache": {noCache: true},
+		"after an error":  {loadFails: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			p, owner := startBesideFailingOwner(t, program{NoCache: c.noCache})
+			eventually(t, "the process has a lease", func() bool { return p.state(t).View.HasLease })
+			o := newOrigin(t)
+			if c.loadFails {
+				if err := os.Remove(o.path); err != nil {
+					t.Fatal(err)
+				}
+			}
+			key := p.foreignKey(t, "file "+o.path+"#held ")
+			var gets sync.WaitGroup
+			defer gets.Wait()
+			defer p.page(t, "/release")
+			gets.Go(func() { p.page(t, "/get?key="+url.QueryEscape(key)) })
+			eventually(t, "the origin was read", func() bool { return p.state(t).Held > 0 })
+
+			o.write(t, 1)
+			eventually(t, "Remove succeeds", func() bool { return owner.Remove(t.Context(), key) == nil })
+			failures := p.state(t).Stats.PeerErrors
+			gets.Go(func() {
+				if got := p.page(t, "/get?key="+url.QueryEscape(key)); got != "1" {
+					t.Errorf("got %q after the Remove, want 1", got)
+				}
+			})
+			eventually(t, "the owner has failed again", func() bool { return p.state(t).Stats.PeerErrors > failures })
+		})
+	}
 }
 
 func TestGetsThatShareAFetchCountOnce(t *testing.T) {

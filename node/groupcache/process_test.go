@@ -38,6 +38,7 @@ type program struct {
 	Secret string   // likewise its Secret
 
 	NoOrigin    bool // its Getter fails
+	NoCache     bool // its group has a size of 0
 	Context     bool // set HTTPPool.Context
 	Unencrypted bool // it has EncryptionOff
 	Cuttable    bool // it has the page /cut, if it is mounted at a path of its own
@@ -77,7 +78,11 @@ func (p program) run() error {
 	if err != nil {
 		return err
 	}
-	group := groupcache.NewGroup("letters", 1<<20, groupcache.GetterFunc(func(_ context.Context, key string, dest groupcache.Sink) error {
+	cacheBytes := int64(1 << 20)
+	if p.NoCache {
+		cacheBytes = 0
+	}
+	group := groupcache.NewGroup("letters", cacheBytes, groupcache.GetterFunc(func(_ context.Context, key string, dest groupcache.Sink) error {
 		if key == "missing" || (p.NoOrigin && key != "key 0") {
 			return errMissing
 		}
