@@ -25,8 +25,9 @@ type nodeLog struct {
 	hold  *logHold // in front of queue
 	queue *logQueue
 
-	// first bypasses hold. Its time is that of openLog, so that the times stay in order.
+	// first bypasses hold. Its time is that of began, so that the times stay in order.
 	first zerolog.Logger
+	began time.Time // the start or restart of the server
 }
 
 // openLog returns a log that writes to out. The caller must flush it.
@@ -40,8 +41,8 @@ func openLog(out io.Writer, format string, level zerolog.Level, name string) *no
 	})
 	l.hold = &logHold{queue: l.queue}
 	l.Logger = l.newLogger(l.hold, format, color, time.Now)
-	opened := time.Now()
-	l.first = l.newLogger(l.queue, format, color, func() time.Time { return opened })
+	l.began = time.Now()
+	l.first = l.newLogger(l.queue, format, color, func() time.Time { return l.began })
 	return l
 }
 

@@ -52,6 +52,7 @@ func Run(load func() (config.Settings, error), args []string, reloads <-chan os.
 			return err
 		}
 		next.close()
+		logs.began = time.Now()
 		// Only the TLS files are read again. Another may be a pipe, or have become invalid.
 		prepare = func() (*server, error) { return newServer(next.plan, logs) }
 	}
