@@ -15,6 +15,6 @@ func withoutSuspends() time.Duration { return read(clockWithoutSuspends) }
 // read returns 0 if the kernel lacks the clock. No suspend is counted then.
 func read(clock int32) time.Duration {
 	var t unix.Timespec
-	_ = unix.ClockGettime(clock, &t)
+	clockGettime(clock, &t)
 	return time.Duration(t.Nano())
 }
