@@ -298,9 +298,9 @@ func (n *Node) Lost() []LostMember {
 	return lost
 }
 
-// ForgetLost tells this node that a member will not return, and reports whether [Node.Lost] listed
-// it. The member is no longer listed, and snapshot restores do not wait for it. If this node lacks
-// a majority, it stops waiting for that member too, and tells the others.
+// ForgetLost tells this node that a member will not return, and reports whether the node had lost
+// it. [Node.Lost] no longer lists the member, and it no longer keeps values out of this node's
+// snapshot. If this node lacks a majority, it stops waiting for that member, and tells the others.
 //
 // Make sure that the member does not run. Otherwise both may serve, and reads may be stale.
 func (n *Node) ForgetLost(name string) bool {

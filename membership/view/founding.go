@@ -73,6 +73,7 @@ func (n *Node) noteFounded() {
 	n.isTentative = n.isTentative && isAlone && len(n.seeds) == 0
 	n.isUsed = true
 	n.passOnWrites()
+	n.noteSilent()
 	n.former, n.known = nil, nil
 }
 

@@ -48,7 +48,7 @@ type Node struct {
 	addrs        map[string]bool // of the members
 	isOmitting   bool            // some member omits an address
 	serial       uint64          // of the last Status
-	silent       []Silent        // their times count from the zero of the clock
+	silent       []knownSilent   // the oldest first
 
 	leaving  bool // Leave was called
 	departed bool // it has left a view, and the leader of the next one knows that
@@ -254,7 +254,6 @@ func (n *Node) install(v *View, isLast bool) {
 	n.pruneEvidence()
 	if n.IsFounded() {
 		n.noteFounded()
-		n.noteSilent()
 	}
 	if isLast && n.leads() {
 		n.beat()

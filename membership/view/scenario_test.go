@@ -309,6 +309,29 @@ func TestSilentLoss(t *testing.T) {
 	}
 }
 
+func TestOnlyMembersWithoutEvidenceOfDeathAreListedAsSilent(t *testing.T) {
+	isListed := func(p, lost *process) bool {
+		silent := p.node.Silent()
+		return len(silent) == 1 && silent[0].ID == lost.self
+	}
+	scenario(t, "by a joiner too", func(w *world) {
+		ps := w.cluster(5)
+		ps[3].kill()
+		w.settles(5*term, w.live()...)
+		ps[4].vanish()
+		w.settles(5*term, w.live()...)
+		w.seeds = []string{ps[0].addr}
+		joiner := w.start(addrs(6)[5])
+		w.settles(5*term, w.live()...)
+		for _, p := range w.live() {
+			w.expect(isListed(p, ps[4]), "each member lists the silent one")
+		}
+		w.start(ps[4].addr)
+		w.settles(5*term, w.live()...)
+		w.expect(len(joiner.node.Silent()) == 0, "a member whose name is back is not listed")
+	})
+}
+
 func TestPartition(t *testing.T) {
 	for first, who := range []string{"leader", "followers"} {
 		scenario(t, "minority with "+who, func(w *world) {

@@ -5,8 +5,13 @@ import (
 	"time"
 )
 
-// SilentFor is how long views list a [Silent] member. Its host may be gone for good.
-const SilentFor = time.Hour
+const (
+	// silentFor is how long views list a [Silent] member. Its host may be gone for good.
+	silentFor = time.Hour
+
+	// maxSilent bounds the list. One is enough to keep values out of snapshots.
+	maxSilent = 32
+)
 
 // Silent is a member that was excluded without evidence that its process has ended, and whose name
 // has been in no view since. If all members stop, it may see them exit, and found a cluster.
@@ -16,44 +21,54 @@ type Silent struct {
 	For  time.Duration // how much longer it is listed
 }
 
-// Silent returns the silent members of the last founded view, as of the last input.
+// knownSilent is a Silent with the time of this process at which it is no longer listed.
+type knownSilent struct {
+	id    ID
+	name  string
+	until Time
+}
+
+// Silent returns the silent members that this process has learned of, as of the last input.
 func (n *Node) Silent() (silent []Silent) {
 	for _, s := range n.silent {
-		s.For -= n.now
-		if s.For > 0 {
-			silent = append(silent, s)
+		if s.until > n.now {
+			silent = append(silent, Silent{s.id, s.name, s.until - n.now})
 		}
 	}
 	return silent
 }
 
 // ForgetSilent takes an operator's word that a silent member is dead, and reports whether it was
-// listed. Later views lack it if this process proposes one of them.
-func (n *Node) ForgetSilent(name string) bool {
-	i := slices.IndexFunc(n.silent, func(s Silent) bool { return s.Name == name && s.For > n.now })
-	if i >= 0 {
-		n.silent[i].For = 0
+// listed. Later views lack it if this process proposes them.
+func (n *Node) ForgetSilent(now Time, name string) (wasListed bool) {
+	n.setClock(now)
+	for i, s := range n.silent {
+		if s.name == name && s.until > now {
+			n.silent[i].until, wasListed = 0, true
+		}
 	}
-	return i >= 0
+	return wasListed
 }
 
-// noteSilent takes the list from a new view. A member that was listed before keeps its time.
+// noteSilent adds the list of a founded view. The process keeps what it knew before, because the
+// view may be that of another cluster.
 func (n *Node) noteSilent() {
-	known := n.silent
-	n.silent = nil
-	for _, s := range n.view.Silent {
-		s.For += n.now
-		if i := slices.IndexFunc(known, func(k Silent) bool { return k.ID == s.ID }); i >= 0 {
-			s = known[i]
+	for _, s := range n.view.Silent[:min(len(n.view.Silent), maxSilent)] {
+		if !slices.ContainsFunc(n.silent, func(known knownSilent) bool { return known.id == s.ID }) {
+			n.silent = append(n.silent, knownSilent{s.ID, s.Name, n.now + min(s.For, silentFor)})
 		}
-		n.silent = append(n.silent, s)
 	}
+	n.silent = slices.DeleteFunc(n.silent, func(s knownSilent) bool {
+		return slices.ContainsFunc(n.view.Members, func(m Member) bool { return m.Name == s.name })
+	})
+	n.silent = n.silent[max(len(n.silent)-maxSilent, 0):]
 }
 
 // passOnSilent adds the earlier silent members to a change, unless it admits their names again.
 func (n *Node) passOnSilent(c *Change) {
 	for _, s := range n.Silent() {
-		if !slices.ContainsFunc(c.Put, func(m Member) bool { return m.Name == s.Name }) {
+		isBack := slices.ContainsFunc(c.Put, func(m Member) bool { return m.Name == s.Name })
+		if !isBack && len(c.Silent) < maxSilent {
 			c.Silent = append(c.Silent, s)
 		}
 	}

@@ -104,7 +104,7 @@ func (n *Node) successor(promises map[ID]*Promise) *Change {
 			c.Remove = append(c.Remove, m.ID)
 			c.Fence = max(c.Fence, fenceOf(m))
 			if !n.exited[m.ID] {
-				c.Silent = append(c.Silent, Silent{m.ID, m.Name, SilentFor})
+				c.Silent = append(c.Silent, Silent{m.ID, m.Name, silentFor})
 			}
 			excluded++
 		case updated != m:

@@ -199,7 +199,7 @@ func (n *Node) findEvidenceLocked(now view.Time) {
 // that member for silent.
 func (n *Node) Forget(name string) (wasMissing bool) {
 	n.input(func(now view.Time) {
-		wasMissing = n.machine.ForgetSilent(name)
+		wasMissing = n.machine.ForgetSilent(now, name)
 		n.publishSilentLocked()
 		for _, m := range n.machine.Missing() {
 			if m.Name == name {

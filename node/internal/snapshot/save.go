@@ -104,7 +104,8 @@ func (s *Saver) saveGroup(ctx context.Context, k *Keeper) *pb.Section {
 	section, unseen, outdated := k.newSection(s.w), int64(k.Store.Raw.Len()), 0
 	if k.mayMissInvalidations() {
 		s.node.cfg.Logger.Warn().Str("group", k.Name).Strs("members", s.node.cfg.Authority.Silent()).
-			Msg("excluded members may still run and accept invalidations; leaving the group's entries out of the snapshot")
+			Msg("excluded members may still run and accept invalidations; leaving the group's entries out of the snapshot; " +
+				"if a member is dead, run p2pcache members forget NAME before a stop")
 		section.End = s.w.endBlock(nil)
 		return section
 	}

@@ -139,7 +139,8 @@ func (k *Keeper) unwatchEvictions() {
 
 func (k *Keeper) noteEvicted(key string, held lru.Entry) {
 	v := k.Store.Members.View()
-	if !isOwnValue(&held) || k.mayBeOfOtherOrigin(&held) || k.mayMissInvalidations() || !k.Node.cfg.Authority.IsClean(v) {
+	mayBeStale := k.mayBeOfOtherOrigin(&held) || k.mayMissInvalidations() || !k.Node.cfg.Authority.IsClean(v)
+	if !isOwnValue(&held) || mayBeStale {
 		return
 	}
 	e := &k.evicted
