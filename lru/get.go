@@ -106,7 +106,7 @@ func (c *Cache) read(hash uint64, key string, e *Entry, now *uptime.Instant) boo
 // prefetches the memory for many keys at once. No lock is held while each runs, so it may call any
 // method.
 //
-// The batch reads the clock once, so it may return entries that expire during the call.
+// Most keys share one reading of the clock, so it may return entries that expire during the call.
 func (c *Cache) ReadMany(keys []string, e *Entry, each func(i int, ok bool)) {
 	c.ReadManyAt(new(uptime.Instant), keys, e, each)
 }

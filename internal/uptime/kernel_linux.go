@@ -12,7 +12,7 @@ const (
 )
 
 // clockGettime is a raw call. An ordinary one wakes the runtime's monitor thread, which then polls
-// every 20 µs for a millisecond, and costs a busy member a tenth of its throughput.
+// every 20 µs for a millisecond, and so until the next check.
 func clockGettime(clock int32, t *unix.Timespec) {
 	_, _, _ = unix.RawSyscall(unix.SYS_CLOCK_GETTIME, uintptr(clock), uintptr(unsafe.Pointer(t)), 0)
 }

@@ -84,7 +84,7 @@ func (c *Clock) ReadAt(reading time.Duration) time.Time {
 
 // check stores resumed, suspended and due in that order, and readers load them in the reverse one.
 func (c *Clock) check() {
-	due := time.Since(c.started) + CheckEvery // first, so that a suspend during the check is past it
+	due := time.Since(c.started) + CheckEvery // first, in case of a suspend during the check
 	suspended := int64(suspendedAtLeast()-c.before) + simulated.Load()
 	if suspended > c.suspended.Load() {
 		raise(&c.resumed, int64(time.Since(c.started)))
