@@ -320,7 +320,18 @@ func (t keyTexts[K]) parseTyped(text string) (key K, ok bool) {
 		s.SetString(text)
 		return key, true
 	}
-	return t.parseName(text), strings.HasPrefix(text, queryMark)
+	query, isQuery := strings.CutPrefix(text, queryMark)
+	return t.parseName(text), isQuery && t.hasFieldsOf(query)
+}
+
+// hasFieldsOf reports whether K has each field that a query names. parseName ignores the others, so
+// a misspelled one would select another key.
+func (t keyTexts[K]) hasFieldsOf(query string) bool {
+	fields, _ := url.ParseQuery(query) // parseName ignores malformed pairs too
+	for _, p := range slices.Concat(t.nameParts, t.textParts) {
+		delete(fields, p.path)
+	}
+	return len(fields) == 0
 }
 
 func setScalar(v reflect.Value, text string) {

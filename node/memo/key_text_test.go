@@ -53,8 +53,11 @@ func wantRemovedBy[K comparable](t *testing.T, key K, removals ...removal) {
 	wantFresh("Remove", func() error { return rows.Remove(t.Context(), key) })
 	wantFresh("a purge", func() error { return client.Purge(t.Context(), "rows") })
 	if reflect.TypeFor[K]().Kind() != reflect.String {
-		if err := client.Remove(t.Context(), "rows", "acme/1"); err == nil || !strings.Contains(err.Error(), "must be of type") {
-			t.Errorf("the removal of a text that is no %T returns %v", key, err)
+		for _, text := range []string{"acme/1", "?misspelled=1"} {
+			err := client.Remove(t.Context(), "rows", text)
+			if err == nil || !strings.Contains(err.Error(), "must be of type") {
+				t.Errorf("the removal of %s, which is no %T, returns %v", text, key, err)
+			}
 		}
 	}
 	for _, r := range removals {
