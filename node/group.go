@@ -63,7 +63,6 @@ type Group struct {
 	local       order.Store
 	propagation propagation.Fanout
 	handoff     handoff.Rebalancer
-	replicator  *handoff.Replicator
 	retries     invalidation.Retries
 
 	snapshot snapshot.Keeper

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/p2pcache/p2pcache/internal/hook"
@@ -76,8 +75,8 @@ func (i backend) Read(ctx context.Context, since time.Time, key string, a *keyst
 	return err
 }
 
-func (i backend) Generate(key string, needsReplica bool) (keystate.Answer, bool) {
-	return i.group.generate(i.group.space.Hash(key), key, needsReplica)
+func (i backend) Generate(key string, mayDefer bool) (keystate.Answer, bool) {
+	return i.group.generate(i.group.space.Hash(key), key, mayDefer)
 }
 
 // generator returns nil if values must expire when the origin's lag ends: only loaded values do.
@@ -89,7 +88,7 @@ func (g *Group) generator() inner.Generator {
 }
 
 // generate implements inner.Backend.Generate. It does not keep the key.
-func (g *Group) generate(hash uint64, key string, needsReplica bool) (keystate.Answer, bool) {
+func (g *Group) generate(hash uint64, key string, mayDefer bool) (keystate.Answer, bool) {
 	generator := g.generator()
 	if generator == nil || len(key) > g.cfg.MaxKeyBytes || !g.claim.Acts(hash) || g.near.IsLent(key) {
 		return keystate.Answer{}, false
@@ -100,17 +99,12 @@ func (g *Group) generate(hash uint64, key string, needsReplica bool) (keystate.A
 	}
 	ttl := g.expiry.Jittered(g.expiry.TTLOrDefault(0))
 	out := g.expiry.Outcome(keystate.Answer{Data: data, TTL: ttl, From: keystate.FromOrigin})
-	isStored := g.keyState.PutFirst(hash, key, &out, func() bool { return g.loads.IsNowhere(hash, key) })
-	if isStored && (needsReplica || !g.defersReplicas()) {
-		g.replicator.Stored(hash, strings.Clone(key))
+	v := g.members.View()
+	if mayDefer && ttl == 0 && v.Replicas > 1 && len(v.Others) > 0 {
+		out.Keep.Tag = keystate.Deferred
 	}
+	isStored := g.keyState.PutFirst(hash, key, &out, func() bool { return g.loads.IsNowhere(hash, key) })
 	return out.Answer, isStored
-}
-
-// defersReplicas reports whether a generated value may lack its replicas until another member reads
-// it. Only the near cache's directory tells that first read from later ones.
-func (g *Group) defersReplicas() bool {
-	return g.options.Generator != nil && g.expiry.Times().KeepsCopies()
 }
 
 func (i backend) CountFailure(key string, err error) { i.group.countFailure(key, err) }

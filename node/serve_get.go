@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"errors"
-	"strings"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/cause"
@@ -107,18 +106,9 @@ func (p *peerGet) answerEntry(hash uint64, key string, v *visibility.Verdict, re
 		reply.Flags, reply.Touched = a.Flags, a.Touched
 	}
 	if v.Stage == expiry.Fresh {
-		reply.Receipt = p.lend(hash, key, e.Version)
+		reply.Receipt = uint64(g.near.LendValue(p.Borrow, hash, key, e.Version))
 	}
 	return true
-}
-
-// lend returns the receipt for a value from the store. It must not retain key.
-func (p *peerGet) lend(hash uint64, key string, version uint64) uint64 {
-	g := p.group
-	if g.defersReplicas() && !hlc.IsWrite(version) && !g.near.IsLent(key) {
-		g.replicator.Stored(hash, strings.Clone(key))
-	}
-	return uint64(g.near.LendValue(p.Borrow, hash, key, version))
 }
 
 // answerMissing fills in reply if the group has no origin and the key is certainly absent, and
@@ -138,7 +128,7 @@ func (p *peerGet) answerMissing(hash uint64, key string, reply *message.GetReply
 // answerUnstored fills in reply if a key that the store lacks needs no load on this member, and
 // reports whether it did.
 func (p *peerGet) answerUnstored(hash uint64, key string, reply *message.GetReply) bool {
-	a, ok := p.group.generate(hash, key, true)
+	a, ok := p.group.generate(hash, key, false)
 	if !ok {
 		return p.answerWithLease(hash, key, reply) || p.answerMissing(hash, key, reply)
 	}

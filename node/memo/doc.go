@@ -88,9 +88,9 @@
 // loader makes that Get. At most two loads of a key run at a time.
 //
 // A value that only one member's loaders need is loaded on that member, under a load lease from its
-// owner. So the reload of a page, its list and its row needs no request between members. If anyone
-// else asks for such a value, the owner takes it from that member and ends the lease. Caches with
-// more than one replica take no leases.
+// owner. So the reload of a page, its list and its row needs no request between members. The owner
+// gets such a value after about two seconds, or at once if anyone else asks for it. A crash of the
+// loading member before then loses it. Caches with more than one replica take no leases.
 //
 // A cache hit does no decoding or allocation, and its latency does not depend on the number of
 // tags. After any tag is invalidated, the next hit of each value spends about a nanosecond per tag
@@ -129,7 +129,7 @@ package memo
 // removes that key. Its owner stores a new stamp at once, or else for the next Get. So an
 // invalidation, an eviction and a crash all look alike, and an old stamp never returns. A value has
 // the same owner as the tag of its key, so a cold load reads that tag without a request. Many keys
-// are read only once, so the tag gets its replicas and copies only when another member reads it.
+// are read only once, so the tag gets its replicas and copies only when it is read again.
 //
 // A load reads the stamps of its tags before it reads any data, and stores them with the value. The
 // first Get that finds it on a node compares them with the current stamps, and begins to watch

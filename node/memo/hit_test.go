@@ -190,10 +190,10 @@ func TestColdKeysShareRequests(t *testing.T) {
 	})
 }
 
-func TestTheTagOfAKeyGetsItsReplicaOnceAnotherMemberReadsIt(t *testing.T) {
+func TestTheTagOfAKeyGetsItsReplicaWhenItIsReadAgain(t *testing.T) {
 	inCluster(t, replicated, func(t *testing.T, c *cluster) {
 		rows, _ := c.shelf(memo.Config[int, int]{Load: c.db.row})
-		ids := slices.DeleteFunc(sequence(0, 100), func(id int) bool { return c.owns(0, "rows", textOf(id)) })
+		ids := sequence(0, 100)
 		for reads := 1; reads <= 2; reads++ {
 			must(rows[0].GetMany(t.Context(), ids))(t)
 			time.Sleep(time.Second)
@@ -223,7 +223,7 @@ func TestACrashCostsNoValueOfAnotherMember(t *testing.T) {
 			s := c.shop(node.GroupConfig{Replicas: replicas}, node.GroupConfig{Replicas: 2})
 			must(s.rows[2].GetMany(t.Context(), sequence(0, 60)))(t)
 			for from := range 30 {
-				must(s.sums[0].Get(t.Context(), span{from, from + 1}))(t)
+				must(s.sums[from%3].Get(t.Context(), span{from, from + 1}))(t)
 			}
 			s.wantLoads(60, 30, 0)
 			lost := slices.DeleteFunc(sequence(0, 60), func(id int) bool { return replicas > 1 || !c.owns(2, "rows", textOf(id)) })
@@ -238,6 +238,22 @@ func TestACrashCostsNoValueOfAnotherMember(t *testing.T) {
 			s.wantLoads(int64(len(lost)), 0, 0)
 		})
 	}
+}
+
+func TestAnEarlierStampAtAReplicaCausesNoLoad(t *testing.T) {
+	inCluster(t, replicated, func(t *testing.T, c *cluster) {
+		s := c.shop(node.GroupConfig{TTL: time.Minute}, defaults)
+		holders := c.nodes[0].Owners(memo.TagsGroup, "key rows@1", 2)
+		replica := slices.IndexFunc(c.nodes, func(n *node.Node) bool { return n.Self().Name == holders[1].Name })
+		for range 2 {
+			for range 3 {
+				must(s.rows[replica].Get(t.Context(), 1))(t)
+			}
+			s.wantLoads(1, 0, 0)
+			time.Sleep(2 * time.Minute)
+			inspect.Of(c.tagsAt(holders[0].Name)).Store.Raw.Remove("key rows@1") // as a sweep does
+		}
+	})
 }
 
 func TestALeaveKeepsTagsThatHaveNoReplica(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
@@ -118,6 +119,7 @@ func (c *Cache[K, V]) check(ctx context.Context, by *caller, all []*lookup[K, V]
 	for _, l := range all {
 		if l.err == nil && l.entry != nil && !l.isFirstLoad(by) {
 			l.unconfirmed = c.confirm(l)
+			c.evictEarlierStamps(l)
 		}
 		if l.err == nil && (l.source != fromHere || !l.isLoadedAfter(by)) {
 			tags = appendTags(tags, l.unconfirmed)
@@ -165,6 +167,26 @@ func (c *Cache[K, V]) confirm(l *lookup[K, V]) (unconfirmed []stamp) {
 		l.entry.tagsWatch.Store(watch)
 	}
 	return unconfirmed
+}
+
+// evictEarlierStamps makes this member ask the owner for a tag of the lookup's key, if its own
+// stamp is much older than the value. Otherwise a replica would reject a current value:
+//
+//  1. The owner drops the tag, which no value has. The replica keeps its stamp.
+//  2. The owner loads the key again, with a new stamp whose replication it defers.
+func (c *Cache[K, V]) evictEarlierStamps(l *lookup[K, V]) {
+	if !l.entry.hasVersion() || l.entry.cas < uint64(longestRemoval) {
+		return
+	}
+	tags := c.tags.store
+	for _, s := range l.unconfirmed {
+		isOfKey := s.Value != "" && strings.HasPrefix(s.Key, c.keyTags)
+		held, ok := tags.Raw.Peek(s.Key)
+		differs := ok && string(held.Value) != s.Value
+		if isOfKey && differs && !tags.Members.View().Owns(tags.Space.Hash(s.Key)) {
+			c.tags.inner.Evict(s.Key, l.entry.cas-uint64(longestRemoval))
+		}
+	}
 }
 
 // rejectIfRefuted rejects the last entry of a lookup if this member knows that one of its stamps

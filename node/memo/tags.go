@@ -200,11 +200,10 @@ func userTag(tag string) string       { return shortened(userTagPrefix + tag) }
 func cacheTag(cache string) string    { return shortened("cache " + cache) }
 func keyTag(cache, key string) string { return shortened(keyTagPrefix(cache) + key) }
 
-func keyTagPrefix(cache string) string { return anyKeyTagPrefix + cache + "@" }
+func keyTagPrefix(cache string) string { return "key " + cache + "@" }
 
 const (
-	userTagPrefix   = "tag "
-	anyKeyTagPrefix = "key "
+	userTagPrefix = "tag "
 
 	maxTagBytes  = 128
 	keptTagBytes = maxTagBytes - 2*sha256.Size // of a tag that is shortened
@@ -275,11 +274,13 @@ func (r *readings) hasUnstored() bool {
 }
 
 // read returns the present stamps of some tags, with one request to each owner. It reorders tags.
-func (t *Tags) read(ctx context.Context, tags []string) readings { return t.readFor(ctx, tags, false) }
+func (t *Tags) read(ctx context.Context, tags []string) readings {
+	return t.readDeferring(ctx, tags, "")
+}
 
-// readFor is read for a load. If this member is the only one to store its value, and also owns the
-// tag of its key, a crash loses both. So that tag needs no replica until another member reads it.
-func (t *Tags) readFor(ctx context.Context, tags []string, isOnlyHolder bool) (r readings) {
+// readDeferring is like read. But if this member makes the first stamp of a tag that begins with
+// prefix, the replicas get that only when it is read again. An empty prefix means no tag.
+func (t *Tags) readDeferring(ctx context.Context, tags []string, prefix string) (r readings) {
 	if len(tags) == 0 {
 		return r
 	}
@@ -290,11 +291,11 @@ func (t *Tags) readFor(ctx context.Context, tags []string, isOnlyHolder bool) (r
 	var v visibility.Verdict
 	t.store.ReadManyChecked(r.tags, &v, func(i int, isHeld bool) {
 		tag := r.tags[i]
-		needsReplica := !isOnlyHolder || !strings.HasPrefix(tag, anyKeyTagPrefix)
+		mayDefer := prefix != "" && strings.HasPrefix(tag, prefix)
 		if isHeld && v.IsPlainHit() {
 			t.store.Meter.CountHit(v.From, tag)
 			r.now[i] = reading{stamp: string(v.Entry.Value), version: v.Entry.Version, isKnown: true}
-		} else if a, ok := t.inner.Generate(tag, needsReplica); ok {
+		} else if a, ok := t.inner.Generate(tag, mayDefer); ok {
 			r.now[i] = reading{stamp: string(a.Data), version: a.Version, isKnown: true, isNew: true}
 		} else {
 			missing = append(missing, tag)

@@ -199,9 +199,9 @@ type Backend interface {
 	ReadMany(ctx context.Context, since time.Time, keys []string, each func(i int, r *keystate.Outcome))
 
 	// Generate is Read for a key that no member holds, if this one owns it: see Options.Generator.
-	// It does not block, and returns false if the caller must use Read. Without needsReplica, the
-	// replicas may get the value only once another member has read it.
-	Generate(key string, needsReplica bool) (keystate.Answer, bool)
+	// It does not block, and returns false if the caller must use Read. With mayDefer, the
+	// replicas get the value only when it is read again: see keystate.Deferred.
+	Generate(key string, mayDefer bool) (keystate.Answer, bool)
 
 	// MayBeWritten asks the owners of keys, and returns false for each key that has certainly not
 	// been written since a Moment of the group's store, nor within the OriginLag before it.

@@ -2,6 +2,7 @@ package keystate
 
 import (
 	"bytes"
+	"strings"
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
@@ -206,13 +207,40 @@ func (t *Table) PutFound(hash uint64, key string, minVersion uint64, e lru.Entry
 // lock, which a handoff takes after the view has changed, and before it reads the store.
 func (t *Table) PutFirst(hash uint64, key string, out *Outcome, isMissing func() bool) (stored bool) {
 	s := t.lockShard(hash)
-	defer s.mu.Unlock()
-	if s.underway[load].find(hash, key) != nil || !isMissing() {
-		return false
+	if s.underway[load].find(hash, key) == nil && isMissing() {
+		out.Version = t.cfg.Clock.Now()
+		out.Keep.Version = out.Version
+		stored = t.storeLocked(s, hash, key, *out.Keep)
 	}
-	out.Version = t.cfg.Clock.Now()
-	out.Keep.Version = out.Version
-	return t.storeLocked(s, hash, key, *out.Keep)
+	s.mu.Unlock()
+	if stored && !IsDeferred(out.Keep) {
+		t.cfg.Stored(hash, strings.Clone(key))
+	}
+	return stored
+}
+
+// Deferred is the lru.Entry.Tag of an owned entry from PutFirst that the replicas do not need
+// before it is read from the store. Until EndDeferral, Config.Stored is not called for it. The
+// entry must have no TTL, because package expiry then uses that field.
+const Deferred = 1
+
+// IsDeferred reports whether an entry is Deferred.
+func IsDeferred(e *lru.Entry) bool { return e.Tag == Deferred && e.Kind == lru.Owned && e.TTL == 0 }
+
+// EndDeferral has the entry of a key replicated, if it is Deferred.
+func (t *Table) EndDeferral(key string) {
+	hash := t.Hash(key)
+	s := t.lockShard(hash)
+	e, ok := t.cfg.Cache.Peek(key)
+	wasDeferred := ok && IsDeferred(&e) && !t.IsSealed()
+	if wasDeferred {
+		e.Tag = 0
+		t.cfg.Cache.Set(key, e)
+	}
+	s.mu.Unlock()
+	if wasDeferred {
+		t.cfg.Stored(hash, key)
+	}
 }
 
 // DropIf removes the store's entry of a key if shouldDrop returns true for it.

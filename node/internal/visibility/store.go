@@ -11,6 +11,7 @@
 package visibility
 
 import (
+	"strings"
 	"time"
 
 	"github.com/p2pcache/p2pcache/hashring"
@@ -119,11 +120,19 @@ func (s *Store) ReadChecked(key string, v *Verdict) bool {
 		v.Visible = false
 		return false
 	}
+	s.noteRead(key, &v.Entry)
 	ok := s.check(&now, key, v)
 	if s.Recheck.Revealed() != revealed {
 		return s.PeekChecked(key, v)
 	}
 	return ok
+}
+
+// noteRead is called for each entry that a request has found.
+func (s *Store) noteRead(key string, e *lru.Entry) {
+	if keystate.IsDeferred(e) {
+		s.KeyState.EndDeferral(strings.Clone(key)) // the key may be in a buffer of the request
+	}
 }
 
 // PeekChecked is like ReadChecked, but does not count as a use for the eviction policy.
@@ -153,6 +162,9 @@ func (s *Store) ReadManyChecked(keys []string, v *Verdict, each func(i int, ok b
 	var now uptime.Instant
 	serves := s.Authority.ServesAt(&now)
 	s.Raw.ReadManyAt(&now, keys, &v.Entry, func(i int, held bool) {
+		if held {
+			s.noteRead(keys[i], &v.Entry)
+		}
 		v.Visible = false
 		ok := held && serves && s.checkLeased(&now, keys[i], v)
 		if v.Visible && s.Recheck.Revealed() != revealed {
