@@ -189,13 +189,19 @@ func compareCosts(b *testing.B, name string, all []*deployment, j Job, turn rowT
 	})
 }
 
+// warm reads new rows twice, because package memo fetches their tags only for the first hit.
+func (d *deployment) warm(b *testing.B, read Job) {
+	d.do(b, read, 1)
+	d.do(b, read, 0)
+}
+
 // missing is a turn in which each key is loaded once.
 func missing(b *testing.B, d *deployment, j Job) cost { return d.do(b, j, 1) }
 
 // removing returns a turn in which keys that were read must be loaded again after the Job.
 func removing(read string) rowTurn {
 	return func(b *testing.B, d *deployment, j Job) cost {
-		d.do(b, j.readBy(read), 1)
+		d.warm(b, j.readBy(read))
 		removals := d.do(b, j, 0)
 		d.do(b, j.readBy(read), 1)
 		return removals
@@ -217,7 +223,7 @@ func hitting(rows int, read string) rowTurn {
 	isFilled := make(map[*deployment]bool)
 	return func(b *testing.B, d *deployment, j Job) cost {
 		if !isFilled[d] {
-			d.do(b, held.readBy(read), 1)
+			d.warm(b, held.readBy(read))
 			isFilled[d] = true
 		}
 		j.From, j.Among = held.From, rows
@@ -256,16 +262,19 @@ func BenchmarkMemoMiss(b *testing.B) {
 }
 
 // BenchmarkMemoMemory reports how much the resident memory of all processes grows for each row that
-// one member reads. The rows are so few that a cache of the default size evicts none.
+// one member reads once, and twice. The rows are so few that a cache of the default size evicts
+// none.
 func BenchmarkMemoMemory(b *testing.B) {
 	const rows = 50_000
 	for _, d := range deployRows(b, shopReplicas, RowSetup{}, "rueidis") {
 		d.do(b, Job{Keys: rows / 10}.withNewRows().readBy(memoGetMany), 1) // for connections and buffers
 		before, j := d.residentBytes(b), Job{Keys: rows}.withNewRows().readBy(memoGetMany)
-		d.do(b, j, 1)
-		grown := d.residentBytes(b) - before
-		d.do(b, j, 0)
-		reportAs(b, fmt.Sprintf("rows=%d/peer=%s", rows, d.name), map[string]float64{"B/entry": float64(grown) / rows})
+		for earlier, loads := range []int{1, 0} {
+			d.do(b, j, loads)
+			grown := d.residentBytes(b) - before
+			name := fmt.Sprintf("rows=%d/reads=%d/peer=%s", rows, earlier+1, d.name)
+			reportAs(b, name, map[string]float64{"B/entry": float64(grown) / rows})
+		}
 	}
 }
 

@@ -196,7 +196,7 @@ func (s *summary) misses() string {
 	for _, p := range []struct{ benchmark, unit, label string }{
 		{"LocalMiss", cpu, "1 member: cold `%s`, %s context"},
 		{"MemoMiss", cpu, "%s members: cold `%s`, concurrency %s"},
-		{"MemoMemory", "B/entry", "3 members: memory of %s `memo` entries"},
+		{"MemoMemory", "B/entry", "3 members: memory of %s `memo` entries after read %s"},
 		{"ManyRows", cpu, "3 members: `memo.Get` among %s cached rows"},
 		{"Remove", cpu, "%s members: `%s`, batch size %s"},
 		{"ReplicatedSet", cpu, "%s members: `Group.Set` with 2 replicas, concurrency %s"},
