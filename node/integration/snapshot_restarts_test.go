@@ -150,6 +150,7 @@ func TestSnapshotLacksLoadedValuesWhileAnExcludedMemberMayRun(t *testing.T) {
 				_ = all[2].Close()
 
 				startOnHosts(all[:2])
+				time.Sleep(2 * time.Second) // a Get during the restore may ask the origin
 				before := o.calls.Load()
 				mustEcho(t, all[0].g, keys)
 				if loads := int(o.calls.Load() - before); (loads == 0) != test.isSaved || (loads < len(keys)) != test.isSaved {
