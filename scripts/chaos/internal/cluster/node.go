@@ -111,7 +111,7 @@ func (n *Node) GroupURL(group string) string { return n.URL("/_gocache/" + group
 // Machine returns the node's number in the network.
 func (n *Node) Machine() int { return n.machine }
 
-// Move makes the node run on another machine from the next start on.
+// Move gives the node another machine's address, and runs it there from the next start on.
 func (n *Node) Move(machine int) { n.machine = machine }
 
 // State returns the node's state.
@@ -272,15 +272,3 @@ func (n *Node) Terminate() error {
 
 // Exclude keeps clients from asking the node, which continues to run.
 func (n *Node) Exclude() { n.setState(Stopped) }
-
-// Exited waits until the process ends by itself, and returns its exit code. ok is false if ctx ends
-// first.
-func (n *Node) Exited(ctx context.Context) (code int, ok bool) {
-	p := n.latest()
-	select {
-	case <-p.exited:
-		return p.cmd.ProcessState.ExitCode(), true
-	case <-ctx.Done():
-		return 0, false
-	}
-}

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// readdressLimit is the time within which a node must notice that it has lost its address.
+	// readdressLimit is the time within which a node must be ready at its new address.
 	readdressLimit = 15 * time.Second
 	// noUDPLimit is the time within which nodes must find each other without UDP.
 	noUDPLimit = 10 * time.Second
@@ -42,7 +42,7 @@ func networkFaults() []Scenario {
 			machines: true, run: func(r *Run) error { return gossipLoss(r, 30) }},
 		{Name: "noudp", About: "all members start in a network without UDP: no failed Gets; one ring within 10s, which does not change; one load of a key; a warning names UDP",
 			nodes: 3, machines: true, run: noUDP},
-		{Name: "readdress", About: "a member's machine gets another address: the member logs that it must be restarted, and exits with an error within 15s; no failed Gets; the others are one ring without it",
+		{Name: "readdress", About: "a member's machine gets another address: the member restarts in place, and is ready again within 15s; no failed Gets; all members are one ring",
 			nodes: 3, machines: true, writes: 20, flags: listenOnAll(""), run: readdress},
 	}
 	for _, f := range []firewall{
@@ -202,14 +202,19 @@ func readdress(r *Run) error {
 	if err := r.net.SetIPs(victim.Machine(), r.net.IP(r.Nodes)); err != nil {
 		return err
 	}
+	victim.Move(r.Nodes)
+	victim.Probe = "/readyz?strict"
 	ctx, cancel := context.WithTimeout(r.ctx, readdressLimit)
 	defer cancel()
-	code, exited := victim.Exited(ctx)
-	r.never("still running after its address changed", !exited)
-	r.never("exit code 0 after its address changed", exited && code == 0)
-	r.mustLog("the member", []*cluster.Node{victim}, "must be restarted")
+	for victim.Logged("restarting this member") == 0 && ctx.Err() == nil { // until then, its probe may pass
+		r.sleep(100 * time.Millisecond)
+	}
+	if err := victim.AwaitProbe(ctx); err != nil {
+		return fmt.Errorf("%s at its new address: %w", victim.Name, err)
+	}
+	r.mustLog("the member", []*cluster.Node{victim}, "restarting this member")
 	if err := r.agree(10 * time.Second); err != nil {
-		return fmt.Errorf("without %s: %w", victim.Name, err)
+		return err
 	}
 	r.runLoadWithStableRing(r.cluster.Up())
 	return nil
