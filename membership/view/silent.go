@@ -6,7 +6,7 @@ import (
 )
 
 const (
-	// silentFor is how long views list a [Silent] member. Its host may be gone for good.
+	// silentFor is how long views list a [Silent] member. Its host may never return.
 	silentFor = time.Hour
 
 	// maxSilent bounds the list. One is enough to keep values out of snapshots.
