@@ -20,8 +20,8 @@ import (
 // through. Ready fails
 //
 //   - from the start of [Node.Leave], and with [ErrClosed] once the node is closed;
-//   - if the member has never been in a cluster, and a seed rejects its Secret or Cluster, or a
-//     seed does not resolve and the member is no seed itself;
+//   - if the member has never joined through a seed, and a seed rejects its Secret or Cluster,
+//     or a seed does not resolve and the member is no seed itself;
 //   - while the cluster has fewer members than [Config.MinMembers];
 //   - if the member has lost its name or its address;
 //   - if it is outside the cluster because the other members cannot reach its advertised address;
@@ -45,15 +45,14 @@ func (n *Node) checkReady() error {
 	if err := n.checkMistakes(); err != nil {
 		return err
 	}
-	s := n.authority.Status()
+	s, serves := n.authority.Status(), n.authority.Serves()
 	switch {
 	case s.Suspension != nil: // a rolling upgrade stops the old members only once this one is ready
 		return nil
-	case n.authority.Serves():
-		return nil
-	case s.MinMembers > 1 && (!s.HadLease || n.authority.LacksQuorum()):
+	case !serves && s.MinMembers > 1 && (!s.HadLease || n.authority.LacksQuorum()):
 		return unready{ProblemNoQuorum, message.NoQuorum(n.authority.Err()).Err}
-	case s.HadLease:
+	case s.LacksGossip && len(n.peers.View().Others) > 0: // its admission does not prove its seeds
+	case serves, s.HadLease:
 		return nil
 	}
 	return n.checkNew(s)
@@ -99,7 +98,7 @@ func (n *Node) isUnreachable(p Problem, v *peers.View) bool {
 	return true
 }
 
-// checkNew is Ready for a member that has never been in a cluster.
+// checkNew is Ready for a member that has never joined a cluster through its seeds.
 func (n *Node) checkNew(s authority.Status) error {
 	p, isIsolated := n.isolationProblem()
 	isMistake := time.Since(n.authority.UnresolvedUntil()) < joinsWithin || (n.cluster != nil && n.cluster.IsRejected())
@@ -110,6 +109,8 @@ func (n *Node) checkNew(s authority.Status) error {
 		return nil
 	case isIsolated:
 		return unready{p.Kind, errors.New(p.Message + "; " + p.Remedy)}
+	case s.HadLease:
+		return unready{ProblemNotJoined, errors.New("this member has not reached any of its seeds yet")}
 	}
 	return unready{ProblemNotJoined, fmt.Errorf("this member has not joined the cluster yet: %w", n.authority.Err())}
 }

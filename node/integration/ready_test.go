@@ -122,6 +122,21 @@ func TestReadyClusterIgnoresASeedThatRejectsIt(t *testing.T) {
 	})
 }
 
+// The others remember the member's HTTP address, so they admit it. Their gossip does not find it.
+func TestRestartedMemberIsNotReadyWithASeedThatDoesNotResolve(t *testing.T) {
+	onSite(t, func(t *testing.T, c *site) {
+		all := c.cluster(3)
+		if err := all[2].Leave(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		again := c.start(3, withSeedName, func(cfg *node.Config) { cfg.Gossip = "10.0.0.3:7000" })
+		wantReadiness(t, false, 30*time.Second, again.Node)
+		mustSetAll(t, again.sessions, c.keys, "new") // so it is a member
+		publish(t, 1, 2)
+		c.within(40*time.Second, "the member is ready", func() bool { return again.Ready() == nil })
+	})
+}
+
 func TestReadyHoldsThroughJoinsCrashesAndShutdowns(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		s.net.Shape(func(simnet.Path) simnet.Link { return simnet.Link{Delay: time.Millisecond} })

@@ -26,6 +26,7 @@ type contacts struct {
 	expectsSeeds bool             // there are seeds, but they are not resolved yet
 	unresolvedAt time.Time        // when seeds for which isUnresolved was true were last replaced
 	gossip       membership.Snapshot
+	hasGossiped  bool // gossip has listed another member
 	isStatic     bool
 
 	seen     map[uint64]uint64 // the boot IDs of the processes that gossip has listed, and that may still matter
@@ -97,6 +98,7 @@ func (n *Node) SetGossip(s membership.Snapshot) {
 	n.editContacts(func(c *contacts) {
 		if !c.isStatic && s.Version > c.gossip.Version {
 			c.gossip = s
+			c.hasGossiped = c.hasGossiped || len(s.Members) > 1
 		}
 	})
 }

@@ -240,6 +240,10 @@ type Status struct {
 	Suspension error // see Suspend
 	HadLease   bool  // the process has served, and not just alone before it got its seeds
 
+	// LacksGossip says that the process has seeds besides itself, but has never met another member
+	// by gossip. Members that know its address from an earlier process may admit it all the same.
+	LacksGossip bool
+
 	// WaitingFor has the members of its last view that neither answer nor are known to be dead.
 	WaitingFor []view.Member
 	Since      time.Time // when the lease ended
@@ -257,11 +261,13 @@ func (n *Node) Status() Status {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	s := Status{MinMembers: n.minMembers, Suspension: n.suspension, HadLease: n.hadLease, Seeds: len(n.contacts.seeds.All)}
+	isOther := func(addr string) bool { return addr != n.profile.Addr }
+	hasOtherSeeds := slices.ContainsFunc(n.contacts.seedAddrs(n.profile.Addr), isOther)
+	s.LacksGossip = hasOtherSeeds && !n.contacts.isStatic && !n.contacts.hasGossiped
 	if n.machine == nil || n.machine.Lease() > n.clock(time.Now()) {
 		return s
 	}
-	isOther := func(addr string) bool { return addr != n.profile.Addr }
-	s.IsSolitary = !slices.ContainsFunc(n.contacts.seedAddrs(n.profile.Addr), isOther)
+	s.IsSolitary = !hasOtherSeeds
 	s.WaitingFor, s.Since = n.machine.Missing(), n.started.Add(n.machine.LackingSince())
 	for _, seed := range n.contacts.seeds.All {
 		s.IsSeed = s.IsSeed || seed.IsSelf
