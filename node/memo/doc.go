@@ -174,6 +174,7 @@ package memo
 //	decoded.go       the decoded values of a node
 //	evict.go         which of those stay
 //	key.go           keys as text
+//	uuid.go          why a UUID needs only one tag
 //	tags.go          Tags, which has a stamp for each tag
 //	require.go       deadlines for the values that have a tag
 //	sweep.go         how unused tags are dropped

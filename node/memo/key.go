@@ -26,7 +26,7 @@ import (
 // A name uses MarshalText only for a struct with unexported fields, so it lists a UUID by its 16
 // elements. Snapshots and other members depend on these names. A key also has a readable text,
 // which uses MarshalText wherever it can, and has times in UTC. A value has a tag for each of the
-// two.
+// two, unless its key is a UUID: see uuid.go.
 
 const queryMark = "?"
 

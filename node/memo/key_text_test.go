@@ -1,12 +1,14 @@
 package memo_test
 
 import (
+	"bytes"
 	"context"
 	"encoding/hex"
 	"errors"
 	"fmt"
 	"net/netip"
 	"reflect"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -24,6 +26,26 @@ func (u uuid) MarshalText() ([]byte, error) { return hex.AppendEncode(nil, u[:])
 func (u *uuid) UnmarshalText(text []byte) error {
 	_, err := hex.Decode(u[:], text[:min(len(text), 2*len(u))])
 	return err
+}
+
+// fullUUID has the layout and the text of the usual libraries' type.
+type fullUUID [16]byte
+
+func (u fullUUID) MarshalText() ([]byte, error) {
+	return fmt.Appendf(nil, "%x-%x-%x-%x-%x", u[:4], u[4:6], u[6:8], u[8:10], u[10:]), nil
+}
+
+func (u *fullUUID) UnmarshalText(text []byte) error {
+	_, err := hex.Decode(u[:], fmt.Appendf(nil, "%.32s", bytes.ReplaceAll(text, []byte("-"), nil)))
+	return err
+}
+
+// guid has the text of a UUID, but its bytes in another order.
+type guid [16]byte
+
+func (g guid) MarshalText() ([]byte, error) {
+	slices.Reverse(g[:4])
+	return fullUUID(g).MarshalText()
 }
 
 // removal is what "p2pcache rm" gets.
@@ -84,11 +106,44 @@ func TestAClientInvalidatesAKeyByItsText(t *testing.T) {
 	wantRemovedBy(t, span{1, 2}, byTag("?From=1&To=2"), byKey("?To=2&From=1"))
 	wantRemovedBy(t, uuid{0xab, 1}, byTag("ab01"), byTag("?0=171&1=1"), byKey("AB01"))
 	wantRemovedBy(t, netip.MustParseAddr("2001:db8::7"), byTag("2001:db8::7"), byKey("2001:DB8:0::7"))
+	wantRemovedBy(t, fullUUID{0: 0xab, 15: 1}, byTag("ab000000-0000-0000-0000-000000000001"), byKey("AB000000000000000000000000000001"))
+	wantRemovedBy(t, fullUUID{}, byTag("00000000-0000-0000-0000-000000000000"))
+	wantRemovedBy(t, guid{0xab}, byTag("000000ab-0000-0000-0000-000000000000"))
 	wantRemovedBy(t, netip.Addr{})
 	wantRemovedBy(t, time.Now())
 	wantRemovedBy(t, day, byTag("2024-05-01T00:00:00Z"), byTag("2024-05-01T02:00:00+02:00"), byKey("2024-04-30T20:00:00-04:00"))
 	wantRemovedBy(t, visit{uuid{0xab, 1}, day}, byTag("?Day=2024-05-01T00%3A00%3A00Z&User=ab01"))
 	wantRemovedBy(t, visit{User: uuid{0xab, 1}}, byTag("?User.0=171&User.1=1"), byTag("?User=ab01"))
+}
+
+func TestUUIDHasOneTagThatItsTextInvalidates(t *testing.T) {
+	id := fullUUID(bytes.Repeat([]byte{0xab}, 16))
+	text := string(must(id.MarshalText())(t))
+	for _, name := range []string{"rows", strings.Repeat("n", 100)} {
+		n := must(node.New(node.Config{}))(t)
+		defer n.Close()
+		var version atomic.Int64
+		load := func(context.Context, fullUUID) (int64, error) { return version.Load(), nil }
+		rows := must(memo.New(must(memo.NewTags(n, defaults))(t), name, memo.Config[fullUUID, int64]{Load: load}))(t)
+		tags, _ := n.Group(memo.TagsGroup)
+		group, _ := n.Group(name)
+		must(rows.Get(t.Context(), id))(t)
+		if count := tags.Stats().Owned.Entries; count != 2 {
+			t.Errorf("there are %d tags, want those of the cache and of the key", count)
+		}
+		tag := "key " + name + "@" + text
+		for how, remove := range map[string]func() error{
+			"its tag":           func() error { return tags.Remove(t.Context(), tag) },
+			"a prefix of a tag": func() error { return tags.RemovePrefix(t.Context(), tag[:len(tag)-20]) },
+			"a prefix of a key": func() error { return group.RemovePrefix(t.Context(), text[:3]) },
+		} {
+			want := version.Add(1)
+			must(0, remove())(t)
+			if must(rows.Get(t.Context(), id))(t) != want {
+				t.Errorf("the value is stale after the removal of %s", how)
+			}
+		}
+	}
 }
 
 func TestATimeKeepsItsOffsetAndMatchesItsInstant(t *testing.T) {

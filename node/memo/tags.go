@@ -72,7 +72,7 @@ func NewTags(n *node.Node, cfg node.GroupConfig) (*Tags, error) {
 	cfg.RefreshAhead = -1    // a refresh would be an invalidation
 	cfg.HandOverFirst = true // a lost tag invalidates each value that depends on it
 	cfg.MaxKeyBytes = max(cfg.MaxKeyBytes, maxClientTagBytes)
-	options := inner.Options{Made: t.attach, Watched: true, Generator: stampGenerator{t}, BeforeRemoval: t.removeShortened}
+	options := inner.Options{Made: t.attach, Watched: true, Generator: stampGenerator{t}, BeforeRemoval: t.removeStored}
 	options.LoadsHere = true // the Loader has no origin, and answers questions about this member
 	options.SharesLoads = true
 	options.Hidden = inner.Hidden{Gets: true, Keys: true}
@@ -160,7 +160,9 @@ const (
 	maxPrefixes = 8
 )
 
+// remove removes tags that are named as values store them.
 func (t *Tags) remove(ctx context.Context, names []string) (err error) {
+	ctx = context.WithValue(ctx, storedNamesKey{}, true)
 	if len(names) <= maxSingleRemovals {
 		return t.group.Remove(ctx, names...)
 	}
@@ -173,25 +175,41 @@ func (t *Tags) remove(ctx context.Context, names []string) (err error) {
 	return err
 }
 
-// removeShortened implements inner.Options.BeforeRemoval. Operators know long tags only as they
-// were before they were shortened.
-func (t *Tags) removeShortened(ctx context.Context, tags []string, isPrefix bool) error {
+// storedNamesKey is a context key. It marks a removal that needs no translation by removeStored.
+type storedNamesKey struct{}
+
+// removeStored implements inner.Options.BeforeRemoval. Clients know long tags only as they were
+// before they were shortened, and UUIDs only by their text.
+func (t *Tags) removeStored(ctx context.Context, tags []string, isPrefix bool) error {
 	if isPrefix {
-		if len(tags[0]) <= keptTagBytes {
-			return nil
-		}
-		return t.group.RemovePrefix(ctx, tags[0][:keptTagBytes])
+		return t.removeStoredPrefix(ctx, tags[0])
+	}
+	if ctx.Value(storedNamesKey{}) != nil {
+		return nil
 	}
 	var stored []string
 	for _, tag := range tags {
 		if len(tag) >= maxTagBytes && !isShortened(tag) {
 			stored = append(stored, shortened(tag))
 		}
+		if translated, isUUID := uuidTag(tag); isUUID {
+			stored = append(stored, translated)
+		}
 	}
 	if len(stored) == 0 {
 		return nil
 	}
 	return t.group.Remove(ctx, stored...)
+}
+
+func (t *Tags) removeStoredPrefix(ctx context.Context, prefix string) (err error) {
+	if len(prefix) > keptTagBytes {
+		err = t.group.RemovePrefix(ctx, prefix[:keptTagBytes])
+	}
+	if translated, mayBeUUID := uuidTagPrefix(prefix); mayBeUUID && ctx.Value(storedNamesKey{}) == nil {
+		err = cmp.Or(err, t.group.RemovePrefix(ctx, translated))
+	}
+	return err
 }
 
 // These return the keys of tags in their group. Members of all versions must agree on them.
@@ -201,6 +219,14 @@ func cacheTag(cache string) string    { return shortened("cache " + cache) }
 func keyTag(cache, key string) string { return shortened(keyTagPrefix(cache) + key) }
 
 func keyTagPrefix(cache string) string { return "key " + cache + "@" }
+
+// cutKeyTag returns the parts of a key's tag. The key is empty for any other tag.
+func cutKeyTag(tag string) (cache, key string) {
+	if rest, isKeyTag := strings.CutPrefix(tag, "key "); isKeyTag {
+		cache, key, _ = strings.Cut(rest, "@")
+	}
+	return cache, key
+}
 
 const (
 	userTagPrefix = "tag "
