@@ -46,24 +46,9 @@ func (b *batchJobs) startAll(writes []*One) {
 	defer sendPosts()
 	sendRevocations := b.sequencer.cfg.Near.Gather()
 	defer sendRevocations()
-	for i, one := range writes {
-		b.sequencer.prefetch(writes, i)
+	for _, one := range writes {
 		b.start(one)
 	}
-}
-
-// prefetch is called before each write of a batch. It lets the CPU wait for the memory of many keys
-// at once.
-func (s *Sequencer) prefetch(writes []*One, next int) {
-	const together = 32
-	if next%together != 0 {
-		return
-	}
-	keys := make([]string, 0, together)
-	for _, one := range writes[next:min(next+together, len(writes))] {
-		keys = append(keys, one.Key)
-	}
-	s.cfg.Store.Cache.Prefetch(keys)
 }
 
 // start begins a write, which gets its Result now or later. It does not block.

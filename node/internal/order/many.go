@@ -129,7 +129,6 @@ func (m *manyWrites) send(ctx context.Context, b *batch) {
 	reborrows := make([]nearcache.Reborrow, len(b.writes))
 	var record message.Write
 	for i, one := range b.writes {
-		s.prefetch(b.writes, i)
 		record.Key, record.Change = one.Key, one.Change
 		record.Borrow, reborrows[i] = s.returnCopy(&b.owner, one.hash, &record, w.now)
 		w.change.Data = record.AppendTo(w.change.Data)
