@@ -15,12 +15,12 @@ import (
 // check behind /readyz?strict. It is fast, and does not use the network. A member that is not ready
 // still serves calls as well as it can.
 //
-// A new member is ready once a cluster has admitted it, or after 15 s without one. If it has no
-// seed but itself, it is ready at once. A member without a majority is ready, because it reads
-// through. Ready fails
+// A new member is ready once a cluster has admitted it and it has met a member by gossip, or after
+// 15 s without that. If it has no seed but itself, it is ready at once. A member without a majority
+// is ready, because it reads through. Ready fails
 //
 //   - from the start of [Node.Leave], and with [ErrClosed] once the node is closed;
-//   - if the member has never joined through a seed, and a seed rejects its Secret or Cluster,
+//   - if the member has never met another one by gossip, and a seed rejects its Secret or Cluster,
 //     or a seed does not resolve and the member is no seed itself;
 //   - while the cluster has fewer members than [Config.MinMembers];
 //   - if the member has lost its name or its address;
@@ -98,7 +98,7 @@ func (n *Node) isUnreachable(p Problem, v *peers.View) bool {
 	return true
 }
 
-// checkNew is Ready for a member that has never joined a cluster through its seeds.
+// checkNew is Ready for a member that has never been in a cluster, or only without gossip.
 func (n *Node) checkNew(s authority.Status) error {
 	p, isIsolated := n.isolationProblem()
 	isMistake := time.Since(n.authority.UnresolvedUntil()) < joinsWithin || (n.cluster != nil && n.cluster.IsRejected())
