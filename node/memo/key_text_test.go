@@ -131,11 +131,17 @@ func TestUUIDHasOneTagThatItsTextInvalidates(t *testing.T) {
 		if count := tags.Stats().Owned.Entries; count != 2 {
 			t.Errorf("there are %d tags, want those of the cache and of the key", count)
 		}
+		before := version.Add(1) - 1
+		must(0, group.RemovePrefix(t.Context(), "2026-05"))(t)
+		if name == "rows" && must(rows.Get(t.Context(), id))(t) != before {
+			t.Error("another prefix has invalidated the value")
+		}
 		tag := "key " + name + "@" + text
 		for how, remove := range map[string]func() error{
 			"its tag":           func() error { return tags.Remove(t.Context(), tag) },
 			"a prefix of a tag": func() error { return tags.RemovePrefix(t.Context(), tag[:len(tag)-20]) },
 			"a prefix of a key": func() error { return group.RemovePrefix(t.Context(), text[:3]) },
+			"its first digit":   func() error { return group.RemovePrefix(t.Context(), text[:1]) },
 		} {
 			want := version.Add(1)
 			must(0, remove())(t)

@@ -38,10 +38,15 @@ func uuidTag(tag string) (string, bool) {
 	return keyTag(cache, name), true
 }
 
-// uuidTagPrefix is uuidTag for a prefix. Names are in another order than texts, so the result
-// covers all UUIDs of the cache.
+// uuidTagPrefix is uuidTag for a prefix. A name lists its bytes in another order than a text, and
+// omits those that are zero. So the result tells UUIDs apart by their first byte at most.
 func uuidTagPrefix(prefix string) (string, bool) {
 	cache, text := cutKeyTag(prefix)
-	mayBeUUID := text != "" && strings.Trim(text, "0123456789abcdefABCDEF-") == ""
-	return keyTagPrefix(cache) + queryMark, mayBeUUID
+	if text == "" || strings.Trim(text, "0123456789abcdefABCDEF-") != "" {
+		return "", false
+	}
+	var id uuidBytes
+	_, _ = hex.Decode(id[:], []byte(text[:min(len(text), 2)])) // one digit leaves the byte zero
+	name, err := textOf(id, uuidParts, nil)
+	return keyTagPrefix(cache) + name, err == nil
 }
