@@ -291,6 +291,21 @@ func TestQuorumPreventsStaleReadsAcrossPartition(t *testing.T) {
 	})
 }
 
+func TestMissedDeadlineAppliesToThePartsOfAnotherMembersLoad(t *testing.T) {
+	withQuorum(t, 3, func(t *testing.T, q *quorate) {
+		all := sequence(0, quorateRows)
+		q.tags[2].Require("feed", time.Now().Add(time.Second))
+		q.net.Cut(func(from, to netip.Addr) bool { return (from == addressOf(2)) != (to == addressOf(2)) })
+		time.Sleep(5*time.Second + staleIfError)
+		q.heal()
+		must(q.rows[0].GetMany(t.Context(), all))(t)
+		for _, id := range all {
+			q.db.rows.Store(id, 2) // the feed has yet to invalidate it
+		}
+		q.read(2)
+	})
+}
+
 func TestQuorumLossTurnsAMissedDeadlineIntoLoads(t *testing.T) {
 	testenv.Long(t)
 	withQuorum(t, quorateSize, func(t *testing.T, q *quorate) {

@@ -132,19 +132,25 @@ func (c *Cache[K, V]) check(ctx context.Context, by *caller, all []*lookup[K, V]
 			return !errors.Is(l.err, keystate.ErrNoLoader) || !c.retryWithoutLoader(l)
 		case l.entry == nil:
 			return false
+		case c.isBehindForQuorum(l.entry, by) && (!l.isLoadedAfter(by) || l.hasPartsOfOthers()):
+			l.source = fromHere // the owner keeps its value for the other members
+			l.discard()
+			return false
 		case l.isLoadedAfter(by):
 			l.isExempt = c.isBehindForQuorum(l.entry, by)
 			return !c.disagrees(by, l, &now) && c.accept(by, l)
-		case c.isBehindForQuorum(l.entry, by): // the owner keeps its value for the other members
-			l.source = fromHere
-			l.discard()
-			return false
 		}
 		return c.compare(l, &now) && (l.err != nil || c.accept(by, l))
 	})
 }
 
 func (l *lookup[K, V]) isLoadedAfter(by *caller) bool { return l.loadBegan > by.instant }
+
+// hasPartsOfOthers reports whether another member has built a lookup's entry from cached values.
+// That member does not know this one's deadlines.
+func (l *lookup[K, V]) hasPartsOfOthers() bool {
+	return l.source != fromHere && l.from != keystate.FromOrigin && l.entry.hasParts()
+}
 
 // isFirstLoad reports whether a lookup knows of no earlier value than its entry, all of whose data
 // were read during the Get. Many keys are read only once, so the next Get begins the watches.
