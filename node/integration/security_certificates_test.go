@@ -181,7 +181,7 @@ func handshakeFaults(t *testing.T, ca *certtest.Cert) map[string]handshakeFault 
 }
 
 func TestHandshakeFailuresAreLoggedAtBothEnds(t *testing.T) {
-	for _, gossip := range testenv.First(1, []string{"127.0.0.1:0", ""}) {
+	for _, gossip := range []string{"127.0.0.1:0", ""} {
 		simulate(t, func(t *testing.T, s simulation) {
 			ca := newCA(t, "ca")
 			for name, fault := range handshakeFaults(t, ca) {

@@ -3,8 +3,10 @@ package peers
 import (
 	"context"
 	"errors"
+	"sync"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/tlsfault"
 	"github.com/p2pcache/p2pcache/membership/view"
 	"github.com/p2pcache/p2pcache/transport"
 )
@@ -13,6 +15,7 @@ import (
 type greeter struct {
 	client *transport.Client
 	used   time.Time
+	warned sync.Once // of a failed handshake; without gossip, no other request shows the cause
 }
 
 // greeterIdle is how long an unused greeter is kept.
@@ -32,11 +35,16 @@ func (s *Set) SendTo(ctx context.Context, to view.Peer, r *transport.Request) (r
 		}
 		return resp, err
 	}
-	client := s.greeter(to.Addr)
-	if client == nil {
+	g := s.greeter(to.Addr)
+	if g == nil {
 		return resp, transport.ErrClosed
 	}
-	err = client.Exchange(ctx, r, &resp)
+	err = g.client.Exchange(ctx, r, &resp)
+	if advice := tlsfault.OfMember(err); advice != "" {
+		g.warned.Do(func() {
+			s.cfg.Logger.Warn().Str("member", to.Addr).Err(err).Msg("handshake with a member failed: " + advice)
+		})
+	}
 	return resp, err
 }
 
@@ -53,7 +61,7 @@ func (v *View) findProcess(id view.ID) *Peer {
 }
 
 // greeter returns nil if the Set is closed.
-func (s *Set) greeter(addr string) *transport.Client {
+func (s *Set) greeter(addr string) *greeter {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
@@ -65,7 +73,7 @@ func (s *Set) greeter(addr string) *transport.Client {
 		s.greeters[addr] = g
 	}
 	g.used = time.Now()
-	return g.client
+	return g
 }
 
 // CloseIdle closes the connections to strangers that are no longer greeted.
