@@ -199,6 +199,7 @@ func TestInvalidationsOutlastTheLackOfAMajority(t *testing.T) {
 				time.Sleep(test.apart)
 				c.net.Cut(nil)
 				c.within(10*time.Second, "no invalidation is pending", func() bool { return rows.Stats().PendingRemovals == 0 })
+				c.wantCluster(10*time.Second, all...) // until then, the member reads through
 				c.wantRowLoads(len(c.keys), all...)
 				if abandoned := rows.Stats().AbandonedRemovals; abandoned > 0 {
 					t.Errorf("%d invalidations were abandoned", abandoned)
