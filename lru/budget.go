@@ -238,9 +238,9 @@ func (c *Cache) evict(hotBytes, now int64, selective bool) int64 {
 		// one of these, it would need a new chunk, and evict the next one for that.
 		minSmallBytes = 2 * activeBytes
 	}
-	order := [...]int{demotedQueue, mainQueue, smallQueue, replicaQueue, hotQueue, popularQueue, protectedQueue}
+	order := [...]int{mainQueue, smallQueue, replicaQueue, hotQueue, popularQueue, protectedQueue}
 	if smallBytes > minSmallBytes {
-		order = [...]int{demotedQueue, smallQueue, mainQueue, replicaQueue, hotQueue, popularQueue, protectedQueue}
+		order = [...]int{smallQueue, mainQueue, replicaQueue, hotQueue, popularQueue, protectedQueue}
 	}
 	for _, queue := range order {
 		if emptied := c.evictOldest(queue, now, selective); emptied > 0 {

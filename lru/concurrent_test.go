@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/uptime"
 	"github.com/p2pcache/p2pcache/lru"
 )
 
@@ -70,12 +71,11 @@ func readAnyKeys(t *testing.T, c *lru.Cache) {
 		keys[i] = ownKey(rand.IntN(6), rand.IntN(100))
 	}
 	var e lru.Entry
-	c.ReadMany(keys, &e, func(i int, ok bool) {
+	c.ReadMany(new(uptime.Instant), keys, &e, func(i int, ok bool) {
 		if ok && !strings.HasPrefix(string(e.Value), keys[i]+" ") {
 			t.Errorf("ReadMany has %q for %s", e.Value, keys[i])
 		}
 	})
-	c.Prefetch(keys)
 	for _, key := range keys {
 		if got, ok := get(c, key); ok && !strings.HasPrefix(string(got.Value), key+" ") {
 			t.Errorf("Get(%s) = %q", key, got.Value)

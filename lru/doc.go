@@ -27,8 +27,8 @@
 // of LRU, and a frequency-based policy for loops that are larger than the cache. There is nothing
 // to tune.
 //
-// [Cache.SetProtected] delays the eviction of an entry, and [Cache.Demote] and
-// [Cache.LimitReplicas] select entries to evict first.
+// [Cache.SetProtected] delays the eviction of an entry, and [Cache.LimitReplicas] selects entries
+// to evict first.
 //
 // # Owned entries and hot copies
 //
@@ -79,7 +79,7 @@ package lru
 //
 // An entry at the end of the main queue stays for one more round for each recent use, or for one
 // round in all, depending on the policy. Hot copies have a queue of their own that works like the
-// main queue. Demoted entries are evicted before all others.
+// main queue.
 //
 // The simulations see misses too. So the cache also changes its policy if the keys that it lacks
 // are never stored again.

@@ -66,22 +66,18 @@ func TestTTLsAtTheirLimits(t *testing.T) {
 	}
 }
 
-func TestTheLongestTTLSurvivesAMarkADemotionAndASweep(t *testing.T) {
+func TestTheLongestTTLSurvivesAMarkAndASweep(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCache(t, lru.Config{})
 		time.Sleep(time.Hour) // so that now plus the longest TTL overflows
 		set(c, "short", lru.Entry{TTL: time.Second})
 		set(c, "marked", lru.Entry{TTL: math.MaxInt64, Mark: 1})
-		set(c, "demoted", lru.Entry{})
-		c.Demote("demoted", math.MaxInt64)
 		time.Sleep(time.Hour)
-		if n := c.Len(); n != 2 {
-			t.Errorf("Len = %d, want 2", n)
+		if n := c.Len(); n != 1 {
+			t.Errorf("Len = %d, want 1", n)
 		}
-		for _, key := range []string{"marked", "demoted"} {
-			if e, ok := get(c, key); !ok || e.TTL != math.MaxInt64-2*time.Hour {
-				t.Errorf("%s: TTL %v, %v", key, e.TTL, ok)
-			}
+		if e, ok := get(c, "marked"); !ok || e.TTL != math.MaxInt64-2*time.Hour {
+			t.Errorf("TTL %v, %v", e.TTL, ok)
 		}
 	})
 }

@@ -2,7 +2,6 @@ package lru
 
 import (
 	"iter"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -106,29 +105,15 @@ func (c *Cache) read(hash uint64, key string, e *Entry, now *uptime.Instant) boo
 // prefetches the memory for many keys at once. No lock is held while each runs, so it may call any
 // method.
 //
-// Most keys share one reading of the clock, so it may return entries that expire during the call.
-func (c *Cache) ReadMany(keys []string, e *Entry, each func(i int, ok bool)) {
-	c.ReadManyAt(new(uptime.Instant), keys, e, each)
-}
-
-// ReadManyAt is like [Cache.ReadMany], for callers in this module that also need the time.
-func (c *Cache) ReadManyAt(now *uptime.Instant, keys []string, e *Entry, each func(i int, ok bool)) {
+// Most keys share now, one reading of the clock, so it may return entries that expire during the
+// call.
+func (c *Cache) ReadMany(now *uptime.Instant, keys []string, e *Entry, each func(i int, ok bool)) {
 	var hashes [prefetchKeys]uint64
 	for i, key := range keys {
 		if i%prefetchKeys == 0 {
 			c.index.prefetchAll(keys[i:min(i+prefetchKeys, len(keys))], &hashes)
 		}
 		each(i, c.read(hashes[i%prefetchKeys], key, e, now))
-	}
-}
-
-// Prefetch starts loading the memory that [Cache.Read] needs for the keys into the CPU cache, so
-// that later Reads do not stall one after another. [Cache.ReadMany] both prefetches and reads, and
-// hashes each key only once.
-func (c *Cache) Prefetch(keys []string) {
-	var hashes [prefetchKeys]uint64
-	for some := range slices.Chunk(keys, prefetchKeys) {
-		c.index.prefetchAll(some, &hashes)
 	}
 }
 
@@ -260,12 +245,9 @@ func (sh *shard) addHashes(byRank *[ranks]hashList, bk *bank) {
 }
 
 // rankLocked returns the rank of a record. It is higher for more uses, and for the main queue among
-// records with the same uses. It is 0 for demoted records, and always less than ranks.
+// records with the same uses. It is always less than ranks.
 func (sh *shard) rankLocked(s slot, ch *chunk) int {
-	switch ch.log {
-	case &sh.logs[demotedQueue]:
-		return 0
-	case &sh.logs[mainQueue]:
+	if ch.log == &sh.logs[mainQueue] {
 		return int(s.uses())<<1 | 1
 	}
 	return int(s.uses()) << 1

@@ -124,9 +124,9 @@ func (c *Cache) Set(key string, e Entry) bool { return c.set(key, &e, false) }
 // lock. Whether it is read or not, the entry is not evicted until a third of MaxBytes has been
 // stored after it, counting each entry with its header and [EntryOverhead].
 //
-// The protection ends early only through [Cache.Demote], a [Cache.Resize] that evicts, or a budget
-// that is too small for that third plus the entry itself. Hot copies and replicas (see
-// [Cache.LimitReplicas]) are never protected.
+// The protection ends early only through a [Cache.Resize] that evicts, or a budget that is too
+// small for that third plus the entry itself. Hot copies and replicas (see [Cache.LimitReplicas])
+// are never protected.
 func (c *Cache) SetProtected(key string, e Entry) bool { return c.set(key, &e, e.Kind == Owned) }
 
 func (c *Cache) set(key string, e *Entry, protected bool) bool {
@@ -188,31 +188,6 @@ func (c *Cache) Remove(key string) bool {
 	now := c.now()
 	sh.removeLocked(hash, &m, now)
 	return !m.expired(now)
-}
-
-// Demote marks the owned entry for key to be evicted before all others, however often it is used,
-// and caps its remaining TTL at ttl. If ttl is 0 or negative, Demote removes the entry. It reports
-// whether there was an owned entry. The next Set of key clears the mark.
-func (c *Cache) Demote(key string, ttl time.Duration) bool {
-	hash := c.index.hash(key)
-	sh := c.shard(hash)
-	found := sh.requeue(hash, key, &sh.logs[demotedQueue], max(ttl, 0))
-	c.enforceLimits(c.now())
-	return found
-}
-
-// SetDemoted sets or clears the mark of [Cache.Demote] without changing the entry's TTL. It reports
-// whether there was an owned entry for key.
-func (c *Cache) SetDemoted(key string, demoted bool) bool {
-	hash := c.index.hash(key)
-	sh := c.shard(hash)
-	into := &sh.logs[smallQueue]
-	if demoted {
-		into = &sh.logs[demotedQueue]
-	}
-	found := sh.requeue(hash, key, into, sameTTL)
-	c.enforceLimits(c.now())
-	return found
 }
 
 // BeginDrain says that all entries are about to be removed one by one. From then on, Remove frees

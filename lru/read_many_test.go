@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/uptime"
 	"github.com/p2pcache/p2pcache/lru"
 )
 
@@ -28,7 +29,7 @@ func TestReadManyReadsEachKeyInOrder(t *testing.T) {
 		}
 		var e lru.Entry
 		calls := 0
-		c.ReadMany(keys, &e, func(i int, ok bool) {
+		c.ReadMany(new(uptime.Instant), keys, &e, func(i int, ok bool) {
 			if want, held := stored[keys[calls]]; i != calls || ok != held || ok && !reflect.DeepEqual(e, want) {
 				t.Fatalf("call %d: key %d, %+v, %v; want %+v, %v", calls, i, e, ok, want, held)
 			}
@@ -43,7 +44,7 @@ func TestReadManyReadsEachKeyInOrder(t *testing.T) {
 func TestReadManySkipsConcurrentlyRemovedKeys(t *testing.T) {
 	c := newCache(t, lru.Config{})
 	fill(t, c, 0, 2)
-	c.ReadMany([]string{numbered(0), numbered(1)}, new(lru.Entry), func(i int, ok bool) {
+	c.ReadMany(new(uptime.Instant), []string{numbered(0), numbered(1)}, new(lru.Entry), func(i int, ok bool) {
 		if ok != (i == 0) {
 			t.Errorf("key %d was found: %v", i, ok)
 		}
@@ -60,7 +61,7 @@ func TestReadManyCountsTTLsFromItsTime(t *testing.T) {
 		<-time.After(time.Minute)
 		var e lru.Entry
 		var found []time.Duration
-		c.ReadMany([]string{"expired", "plain", "versioned"}, &e, func(_ int, ok bool) {
+		c.ReadMany(new(uptime.Instant), []string{"expired", "plain", "versioned"}, &e, func(_ int, ok bool) {
 			if ok {
 				found = append(found, e.TTL)
 			}

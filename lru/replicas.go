@@ -62,7 +62,7 @@ func (c *Cache) primaryBytes() int64 {
 func (c *Cache) replicaFits(rule *replicaRule, size int64) bool {
 	size += size/8 + chunkOverhead // the allocator rounds up by an eighth at most
 	left := c.evictAbove.Load() - c.bytes()
-	left += c.queues[replicaQueue].bytes.Load() + c.queues[demotedQueue].bytes.Load()
+	left += c.queues[replicaQueue].bytes.Load()
 	if c.hotFillsFree {
 		left += max(c.hotBytes()-c.maxHotBytes.Load(), 0)
 	}
@@ -89,9 +89,6 @@ func (c *Cache) evictBeforePrimaries(now int64, selective bool) int64 {
 	rule := c.replicas.Load()
 	if rule == nil {
 		return c.evictOldest(replicaQueue, now, selective) // it may have chunks from an earlier rule
-	}
-	if emptied := c.evictOldest(demotedQueue, now, selective); emptied > 0 {
-		return emptied
 	}
 	others := c.queues[replicaQueue].bytes.Load() + c.reservations.bytes.Load()
 	if others >= portion(others+c.primaryBytes(), rule.share) {

@@ -128,7 +128,7 @@ func TestRulesMayChangeDuringStores(t *testing.T) {
 				case 100, 200, 300:
 					c.LimitReplicas(0.3, startsWith(fmt.Sprint(i/100%3)))
 				case 400:
-					c.Demote(key, time.Minute)
+					c.Remove(key)
 				case 450:
 					c.LimitReplicas(0, nil)
 				}

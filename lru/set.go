@@ -1,10 +1,8 @@
 package lru
 
 import (
-	"math"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/p2pcache/p2pcache/internal/cpu"
 	"github.com/p2pcache/p2pcache/lru/internal/policy"
@@ -57,56 +55,6 @@ func (sh *shard) set(hash uint64, key string, d *draft, now int64) {
 	sh.storeLocked(ch, hash, d, uses, &old, now)
 }
 
-// sameTTL tells requeue to leave the time to live as it is.
-const sameTTL = time.Duration(math.MinInt64)
-
-// requeue moves the owned entry of a key into the demoted queue, or out of it. It limits the
-// entry's time to live to ttl, and reports whether there was an entry.
-func (sh *shard) requeue(hash uint64, key string, into *log, ttl time.Duration) bool {
-	c := sh.cache
-	sh.lock()
-	defer sh.mu.Unlock()
-	for found := false; ; found = true {
-		m, ok := c.index.find(hash, key)
-		if !ok || m.kind() != Owned {
-			return found
-		}
-		var e Entry
-		ok = c.decode(&e, m.recordRef)
-		now := c.now() // must be later than the time from which e.TTL was computed
-		if !ok || m.expired(now) {
-			return found
-		}
-		demoted := &sh.logs[demotedQueue]
-		switch left := time.Duration(m.expire() - now); {
-		case ttl == sameTTL && (m.chunk.log == demoted) == (into == demoted):
-			return true
-		case ttl == sameTTL && m.expire() == 0:
-		case ttl == sameTTL:
-			e.TTL = left
-		case ttl <= 0:
-			sh.removeLocked(hash, &m, now)
-			return true
-		case m.expire() != 0:
-			e.TTL = min(ttl, left)
-		default:
-			e.TTL = ttl
-			c.anyTTL.Store(true)
-		}
-		var d draft
-		d.init(key, &e, now, c.versionBase)
-		generation := sh.generation
-		ch, reserved := sh.allocateLocked(into, d.length, 0, now)
-		if sh.generation == generation {
-			sh.storeLocked(ch, hash, &d, 0, &m, now)
-			c.reservations.release(reserved)
-			return true
-		}
-		c.reservations.release(reserved)
-		sh.reclaimLocked(ch) // the entry may have changed, so look it up again
-	}
-}
-
 // placementLocked returns the log for an unprotected entry, and a slot with the uses that the key
 // already has.
 func (sh *shard) placementLocked(hash uint64, kind Kind, old *match, known bool) (*log, slot) {
@@ -116,7 +64,7 @@ func (sh *shard) placementLocked(hash uint64, kind Kind, old *match, known bool)
 		}
 		return &sh.logs[hotQueue], 0
 	}
-	if known && old.kind() == kind && old.chunk.log != &sh.logs[demotedQueue] {
+	if known && old.kind() == kind {
 		if old.chunk.log == &sh.logs[protectedQueue] || old.chunk.log == &sh.logs[replicaQueue] {
 			return &sh.logs[smallQueue], old.slot &^ addressMask
 		}

@@ -21,7 +21,6 @@ const (
 	smallQueue = iota
 	mainQueue
 	hotQueue
-	demotedQueue   // owned entries that are evicted before all others
 	protectedQueue // owned entries that are evicted after all others: see protect.go
 	replicaQueue   // owned entries that must not displace the others: see replicas.go
 	popularQueue   // hot copies that may displace owned entries: see popular.go

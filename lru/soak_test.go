@@ -47,10 +47,8 @@ func TestAFullCacheStaysWithinItsBudget(t *testing.T) {
 func churn(c *lru.Cache, r *rand.Rand) {
 	key := numbered(int(r.ExpFloat64() * 50_000))
 	switch r.IntN(10) {
-	case 0:
+	case 0, 1:
 		remove(c, key)
-	case 1:
-		demote(c, key, time.Second)
 	case 2, 3, 4, 5:
 		e := lru.Entry{Value: make([]byte, int(r.ExpFloat64()*500)), Kind: lru.Kind(r.IntN(2))}
 		if r.IntN(100) == 0 {

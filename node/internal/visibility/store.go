@@ -161,7 +161,7 @@ func (s *Store) ReadManyChecked(keys []string, v *Verdict, each func(i int, ok b
 	revealed := s.Recheck.Revealed()
 	var now uptime.Instant
 	serves := s.Authority.ServesAt(&now)
-	s.Raw.ReadManyAt(&now, keys, &v.Entry, func(i int, held bool) {
+	s.Raw.ReadMany(&now, keys, &v.Entry, func(i int, held bool) {
 		if held {
 			s.noteRead(keys[i], &v.Entry)
 		}

@@ -59,9 +59,10 @@ func TestAWatchEndsWhenAGetWouldMiss(t *testing.T) {
 			time.Sleep(time.Second)
 		},
 		"an eviction": func(s watched) {
-			s.Raw.Demote("b", time.Hour)
-			for i := range 2000 {
+			for i := range 4000 {
 				s.set(strconv.Itoa(i), string(make([]byte, 1<<10)), 0)
+				s.Raw.Get(strconv.Itoa(i)) // so it is worth as much as b
+				s.Raw.Get(strconv.Itoa(i))
 			}
 		},
 	} {
