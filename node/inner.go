@@ -173,8 +173,7 @@ func (i backend) WantNewer(ctx context.Context, versions map[string]uint64) cont
 	return context.WithValue(ctx, outdatedKey{group: i.group}, versions)
 }
 
-// reloadHint marks a Get with a version whose owner keeps the old value during the load, as an
-// owner always does if it lacks evictOutdated.
+// reloadHint marks a Get with a version whose owner keeps the old value during the load.
 const reloadHint = 255
 
 func (i backend) Reload(ctx context.Context, versions map[string]uint64) {
@@ -188,8 +187,7 @@ func (i backend) Reload(ctx context.Context, versions map[string]uint64) {
 }
 
 // outdatedVersion returns the message.Get.NewerThan for a Get of some keys. It is 0 unless
-// WantNewer was called for them. An owner that lacks evictOutdated takes it for the version of a
-// value that cannot be decoded, and loads the key again at most once a second.
+// WantNewer was called for them.
 func (g *Group) outdatedVersion(ctx context.Context, keys ...string) (highest uint64) {
 	if !g.options.SelfValidating {
 		return 0

@@ -121,19 +121,17 @@ func (s *shard) noteWriteLocked(version uint64) {
 	s.newestWrite.Store(max(s.newestWrite.Load(), version))
 }
 
-// InvalidateAll is like Invalidate for all keys of the group. The result first reports whether the
-// version is new to this node, and overtaken whether the group has newer writes. If overtaken is
-// true, the function write is not called, and the caller removes only older entries. With a version
-// of 0, as on a sealed member, write is always called. With any version, the values that are in
-// transit to this member must be checked again: see Receive.
-func (t *Table) InvalidateAll(version uint64, write func()) (first, overtaken bool) {
+// InvalidateAll is like Invalidate for all keys of the group. It reports whether the group has
+// newer writes. If so, the function write is not called, and the caller removes only older entries.
+// With a version of 0, as on a sealed member, write is always called. With any version, the values
+// that are in transit to this member must be checked again: see Receive.
+func (t *Table) InvalidateAll(version uint64, write func()) (overtaken bool) {
 	t.lockAll() // no shard may store anything until the function write has returned
 	defer t.unlockAll()
 	for i := range t.shards {
 		s := t.shard(uint64(i))
 		s.removeFlightsLocked("")
 		s.minVersions.allArrived = t.elapsed()
-		first = first || version > s.minVersions.all
 		highest := s.newestWrite.Load()
 		overtaken = overtaken || highest > version || (highest == version && s.minVersions.all < version)
 		t.noteLagLocked(s, 0, version, s.minVersions.all, true)
@@ -144,7 +142,7 @@ func (t *Table) InvalidateAll(version uint64, write func()) (first, overtaken bo
 	if !overtaken {
 		write()
 	}
-	return first, overtaken
+	return overtaken
 }
 
 // ForgetWrites forgets the minimum versions of all keys. Call it once the entries of a former
@@ -273,9 +271,6 @@ func (t *Table) stateLocked(s *shard, hash uint64, key string) State {
 	}
 	return state
 }
-
-// IsAfter reports whether the key's last write has exactly the given version.
-func (s State) IsAfter(version uint64) bool { return s.written == version }
 
 // MarkOf packs Answer.Flags and Answer.Touched into the lru.Entry.Mark of a written value.
 func MarkOf(flags, touched uint32) uint64 { return uint64(touched)<<32 | uint64(flags) }

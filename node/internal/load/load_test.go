@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/hashring"
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/membership/view"
 	"github.com/p2pcache/p2pcache/node/internal/authority"
@@ -21,7 +22,6 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
-	"github.com/p2pcache/p2pcache/node/internal/peerstest"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
@@ -45,7 +45,7 @@ func newGroup(t *testing.T) *group {
 	g.found(t, clock)
 	claim := g.authority.NewClaim("g")
 	s := &visibility.Store{
-		Raw: cache, Name: "g", Space: peerstest.Space, HasOrigin: true, Clock: clock, Expiry: &expiry.Policy{Clock: clock},
+		Raw: cache, Name: "g", Space: hashring.NewNamespace("g"), HasOrigin: true, Clock: clock, Expiry: &expiry.Policy{Clock: clock},
 		Authority: &g.authority, Members: claim.Members, KeyState: new(keystate.Table),
 	}
 	s.Near = new(nearcache.Node).NewCoordinator(nearcache.CoordinatorConfig{Name: "g", KeyState: s.KeyState, Cache: cache})

@@ -155,13 +155,7 @@ func (m Entries) request(op Op, group string) *transport.Request {
 // HandOff sends the entries as Handoffs, and returns the code for each.
 func (m Entries) HandOff(ctx context.Context, to *peers.Peer, group string) (codes []byte, err error) {
 	resp, err := to.Do(ctx, m.request(opHandoffBatch, group))
-	switch {
-	case err != nil:
-		return nil, err
-	case resp.Code != transport.OK:
-		return nil, unexpected(&resp)
-	}
-	return resp.Value, nil
+	return valueOf(&resp, err)
 }
 
 // Post sends the entries as Propagations, like peers.Peer.Post. done gets the code for each.

@@ -142,10 +142,7 @@ func (m *Get) SendHedged(
 ) {
 	r := transport.Request{Op: transport.Get, Key: key}
 	m.encode(route, &r)
-	askOwner := func(ctx context.Context, r *transport.Request) (transport.Response, error) {
-		return route.To.Ask(ctx, r)
-	}
-	resp, err := route.To.AskHedged(ctx, r, askOwner, func(ctx context.Context) (transport.Response, bool) {
+	resp, err := route.To.AskHedged(ctx, r, func(ctx context.Context) (transport.Response, bool) {
 		peek := peers.PeekRequest(r.Group, r.Key, r.MaxReply)
 		peek.Until = r.Until
 		held, err := replica.Ask(ctx, peek)
@@ -310,7 +307,7 @@ func (m *GetReply) decode(resp *transport.Response, err error) {
 }
 
 // sourceOf returns whether the peer served a hit, a newly loaded value or a stale value. Source is
-// empty on the wire for a hit, and for every reply of a peer that does not report sources.
+// empty on the wire for a hit.
 func sourceOf(resp *transport.Response) keystate.Source {
 	switch resp.Source {
 	case "":

@@ -116,7 +116,7 @@ func (s *Store) Remove(hash uint64, key string, version uint64) {
 // may arrive late. It returns the version of the purge, or a newer version if it knows of newer
 // writes. If version is 0, it drops all values.
 func (s *Store) Purge(version uint64) uint64 {
-	_, overtaken := s.KeyState.InvalidateAll(version, s.Cache.Purge)
+	overtaken := s.KeyState.InvalidateAll(version, s.Cache.Purge)
 	if version != 0 { // also if it is repeated: a member may have been excluded without it
 		s.Record("", version, true)
 	}

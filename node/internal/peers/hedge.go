@@ -9,21 +9,18 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// AskHedged calls ask, which sends r to p, the key's owner. If that takes longer than usual, it
-// also calls askCopy, which asks the next holder for its value, and returns the first answer. While
-// p is known to be stalled, it calls askCopy first, and asks p only if that finds nothing.
+// AskHedged is Ask for the key's owner. If that takes longer than usual, it also calls askCopy,
+// which asks the next holder for its value, and returns the first answer. While p is known to be
+// stalled, it calls askCopy first, and asks p only if that finds nothing.
 func (p *Peer) AskHedged(
-	ctx context.Context,
-	r transport.Request,
-	ask func(context.Context, *transport.Request) (transport.Response, error),
-	askCopy func(context.Context) (transport.Response, bool),
+	ctx context.Context, r transport.Request, askCopy func(context.Context) (transport.Response, bool),
 ) (transport.Response, error) {
 	if p.checking[isStalled].Load() {
 		if resp, ok := askCopy(ctx); ok {
 			return resp, nil
 		}
 		r.At = time.Time{}
-		return ask(ctx, &r)
+		return p.Ask(ctx, &r)
 	}
 	asking, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -45,7 +42,7 @@ func (p *Peer) AskHedged(
 			}
 		}
 	})
-	resp, err := ask(asking, &r)
+	resp, err := p.Ask(asking, &r)
 	if err == nil {
 		p.latency.observe(time.Since(started))
 	}
