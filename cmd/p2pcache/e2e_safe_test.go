@@ -23,7 +23,9 @@ func TestWaitRetriesDuringStartButNotOnRefusal(t *testing.T) {
 	var asked atomic.Int64
 	starting := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
-		case asked.Add(1) < 3:
+		case asked.Add(1) == 1: // as during memo.Start
+			http.NotFound(w, r)
+		case asked.Load() < 4:
 			http.Error(w, "starting", http.StatusServiceUnavailable)
 		case r.URL.Path == pages.SafePath:
 			_ = json.NewEncoder(w).Encode(pages.Safety{Safe: true, Members: 1, Unreplicated: []string{"pages"}})
@@ -33,12 +35,10 @@ func TestWaitRetriesDuringStartButNotOnRefusal(t *testing.T) {
 	}))
 	defer starting.Close()
 	r := p2p("", "members", "--wait", "--server", starting.URL)
-	if r.code != 0 || strings.Count(r.err, "waiting: ") != 1 || !strings.Contains(r.err, "without replicas: pages") {
+	if r.code != 0 || strings.Count(r.err, "waiting: ") != 2 || !strings.Contains(r.err, "without replicas: pages") {
 		t.Errorf("exit %d: %s", r.code, r.err)
 	}
-	for status, text := range map[int]string{http.StatusNotFound: "does not serve the admin API", http.StatusUnauthorized: "401"} {
-		refusing := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }))
-		wantError(t, p2p("", "members", "--wait", "--server", refusing.URL), 1, text)
-		refusing.Close()
-	}
+	refusing := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) }))
+	defer refusing.Close()
+	wantError(t, p2p("", "members", "--wait", "--server", refusing.URL), 1, "401")
 }

@@ -44,8 +44,8 @@ func (s *session) safety(ctx context.Context, expected int) (doc pages.Safety, e
 		return doc, finalError{err}
 	case err != nil:
 		return doc, err
-	case page.Code == http.StatusNotFound:
-		return doc, finalError{fmt.Errorf("cannot check whether it is safe to stop a member: %s is not a p2pcache member, or does not serve the admin API", page.Host)}
+	case page.Code == http.StatusNotFound: // a program adds that API only once its member has started
+		return doc, fmt.Errorf("%s is not a p2pcache member, or does not serve the admin API yet", page.Host)
 	case page.Code == http.StatusUnauthorized:
 		return doc, finalError{page.Err()}
 	case page.Code != http.StatusOK:
