@@ -18,7 +18,7 @@ require (
 	github.com/dustin/go-humanize v1.1.0
 	github.com/go-logr/logr v1.4.4
 	github.com/mattn/go-isatty v0.0.24
-	github.com/p2pcache/p2pcache v0.0.0-20270110144000-47633d23f16f
+	github.com/p2pcache/p2pcache v0.0.0-20270110152844-7cda2e8c3b03
 	github.com/rs/zerolog v1.35.1
 	github.com/schollz/progressbar/v3 v3.19.1
 	github.com/spf13/cobra v1.10.2
